@@ -55,7 +55,7 @@ backup:
   enabled: false
   # In cron's format. Without it: every four minutes, which leaves no gaps under kube-apiserver's compaction.
   schedule: ""
-  # Retention by age, such as 36h, 7d, 4w or "3 months". Note that 1m is one minute. It replaces `keep`.
+  # Retention by age, such as 90min, 36h, 7d, 4w or "3 months". It replaces `keep`.
   keepFor: ""
   # Retention without keepFor: without a schedule, in quarters of an hour, so this is a week; with one, the number of backups.
   keep: 672

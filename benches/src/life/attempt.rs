@@ -41,7 +41,7 @@ impl Life {
             let put = ["put", &format!("{PREFIX}of-the-first-attempt"), "x", "--write-out=fields"];
             let output = self.until_success(&self.options.etcdctl.clone(), &put, &[number]).await?;
             seen = Some(number_after(&output, "\"Revision\" : ")?);
-            self.back_up_members(&[number]).await?;
+            self.back_up_members(&[number], "--keep=2").await?;
             drop(member);
             let process = self.start_offline(&undo)?;
             let (succeeded, output) = self.finish("`keelson recover --undo`", process).await?;
@@ -57,7 +57,7 @@ impl Life {
     /// recovered cluster's last backup.
     pub(super) async fn back_up_old_cluster(&mut self, old: &[u16]) -> Result {
         self.report("step", "BackupOfOldCluster");
-        let output = self.back_up_members(old).await?;
+        let output = self.back_up_members(old, "--allow-stale").await?;
         if !output.contains("is stale") {
             return Err(unexpected(&output, "is stale"));
         }
@@ -74,9 +74,9 @@ impl Life {
     }
 
     /// Backs up processes that are not the life's cluster to its location. Returns the command's output.
-    async fn back_up_members(&mut self, numbers: &[u16]) -> Result<String> {
+    async fn back_up_members(&mut self, numbers: &[u16], flag: &str) -> Result<String> {
         let location = &self.backup.as_ref().expect("a recovery follows a backup").location;
-        let command = ["backup", &path_flag("to", location), "--keep=2"];
+        let command = ["backup", &path_flag("to", location), flag];
         self.until_success(&self.cluster.software.binary.clone(), &command, numbers).await
     }
 

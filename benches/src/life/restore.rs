@@ -48,8 +48,7 @@ impl Life {
         let location = self.cluster.directory.join(format!("backups-{}", self.histories));
         let revision = self.workload.recorder.newest_revision();
         let command = ["backup", &path_flag("to", &location), "--keep=2"];
-        // A member without a quorum backs up possibly stale data and warns, so the backup is repeated in that
-        // case.
+        // Release 0.1.6 only warns of a missing quorum, so the backup is repeated in that case.
         let mut output = self.keelson(&command, &[]).await?;
         if output.contains("quorum") {
             self.settle().await?;

@@ -5,7 +5,7 @@
 {{- if and $backup.keepFor (regexMatch "^v?0\\.1\\.[012]($|[-+])" (toString .Values.image.tag)) }}
 {{- fail (printf "backup.keepFor needs an image newer than %v. Set a newer image.tag, or use backup.keep." .Values.image.tag) }}
 {{- end }}
-{{- if and (not (regexMatch "^([0-9]+[mhd])?$" ($backup.keepFor | default ""))) (regexMatch "^v?0\\.1\\.3($|[-+])" (toString .Values.image.tag)) }}
+{{- if and (not (regexMatch "^([0-9]+[hd])?$" ($backup.keepFor | default ""))) (regexMatch "^v?0\\.1\\.3($|[-+])" (toString .Values.image.tag)) }}
 {{- fail (printf "backup.keepFor=%s needs an image newer than %v. Set a newer image.tag, or give the time in days, such as 30d." $backup.keepFor .Values.image.tag) }}
 {{- end }}
 {{- /* The name of a CronJob has at most 52 characters. */}}

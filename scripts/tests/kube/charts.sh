@@ -47,6 +47,7 @@ keeps() {
 keeps backup.keep=96 --keep=360
 keeps backup.schedule=@hourly --keep=672
 keeps 'backup.keepFor=7d,backup.schedule=*/4 * * * *' --keep-for=7d
+keeps backup.keepFor=90min --keep-for=90min
 keeps backup.keepFor=4w --keep-for=4w
 keeps 'backup.keepFor=3 months' '--keep-for=3 months'
 
@@ -110,6 +111,7 @@ refuse "remove AWS_REGION" keelson --set "allowInsecure=true,$S3,backup.s3.regio
 refuse "needs an image newer" keelson --set allowInsecure=true,$S3,backup.s3.addressingStyle=virtual,image.tag=0.1.3
 refuse "needs an image newer" keelson --set allowInsecure=true,backup.enabled=true,backup.keepFor=4w,image.tag=0.1.3
 refuse "keepFor" keelson --set allowInsecure=true,backup.keepFor=0d
+refuse "keepFor" keelson --set allowInsecure=true,backup.keepFor=1m
 refuse "needs an image newer" keelson --set allowInsecure=true,backup.enabled=true,backup.keepFor=7d,image.tag=0.1.2
 refuse "recipients" keelson --set 'allowInsecure=true,backup.enabled=true,backup.encryption.recipients[0]='
 refuse "maxUnavailabel" keelson-operator --set maxUnavailabel=1

@@ -16,13 +16,13 @@ use server::client::{Client, ClientOptions};
 use super::flags::{StoreFlags, parse};
 use super::identity::IdentityFlags;
 use super::progress::{Progress, Unit};
-use super::retention::{self, Retention};
-use super::{Failure, bytes};
+use super::{Failure, bytes, retention};
 
 /// The help text after the flags.
 const HOW: &str = "\
 Every backup is complete, but only files that earlier backups in the destination lack are copied. `keelson restore` can restore any
 revision between the last compaction and the backup. An interrupted backup needs no cleanup; the next one reuses its files.
+The command fails, and deletes no backup, unless a restore would then have every write that was acknowledged before it began.
 
   keelson backup --endpoints http://10.0.0.1:2379 --to /backups/main --keep 48
   keelson backup --endpoints http://10.0.0.1:2379 --to s3://backups/main --keep 48
@@ -54,16 +54,24 @@ struct Flags {
     /// data. With --keep, keep both sets
     #[arg(long, value_name = "DURATION", value_parser = retention::parse)]
     #[arg(conflicts_with_all = ["list", "check", "from_data_dir", "newest_keys"])]
-    keep_for: Option<Retention>,
+    keep_for: Option<Duration>,
     /// List the backups that --keep or --keep-for would delete; create and delete nothing
     #[arg(long, requires = "retention", conflicts_with_all = ["list", "check", "from_data_dir"])]
     dry_run: bool,
+    /// Apply --keep or --keep-for before the copy too, to make room on a full disk. Those backups stay deleted
+    /// if the copy fails
+    #[arg(long, requires = "retention", conflicts_with_all = ["list", "check", "from_data_dir", "reinstate"])]
+    prune_first: bool,
+    /// Store the backup even if the member has no quorum, or the destination may have newer data. It may lack
+    /// acknowledged writes, and does not update the metric of the last backup
+    #[arg(long, conflicts_with_all = ["list", "check", "retention", "reinstate"])]
+    allow_stale: bool,
     /// Back up a cluster that has started empty since the earlier backups, and let it displace them. Pass it
     /// once, never in a periodic job
     #[arg(long, conflicts_with_all = ["list", "check"])]
     accept_fresh_start: bool,
-    /// Make this cluster's history the default of restores again, after a recovery that was a mistake. Pass it
-    /// once, never in a periodic job
+    /// Make this cluster's history the default of restores again, after a recovery or restore that was a mistake.
+    /// Pass it once, never in a periodic job
     #[arg(long, conflicts_with_all = ["list", "check", "from_data_dir", "dry_run"])]
     reinstate: bool,
     /// Encrypt to this age public key (age1...); repeatable
@@ -105,25 +113,20 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     }
     flags.identity.reject("is for --check; to encrypt, pass --recipient or --recipients-file")?;
     let mut how = SaveOptions::default();
-    (how.rate, how.is_clean) = (flags.rate, flags.clean);
+    (how.rate, how.is_clean, how.allows_stale) = (flags.rate, flags.clean, flags.allow_stale);
     (how.accepts_fresh_start, how.reinstates) = (flags.accept_fresh_start, flags.reinstate);
     if !flags.recipient.is_empty() || !flags.recipients_file.is_empty() {
         how.recipients = Some(Recipients::load(&flags.recipient, &flags.recipients_file).map_err(failed)?);
     }
-    if let Some(Retention { period, is_ambiguous }) = flags.keep_for {
+    if let Some(period) = flags.keep_for {
         how.keep_for(period);
-        if is_ambiguous {
-            super::output::warn(
-                "in --keep-for, m means minutes; write 1mo for a month, or 1min for a minute",
-            );
-        }
     }
     let keep = flags.keep.map(|keep| keep as usize);
     let prune_to = keep.max(flags.keep_for.and(Some(2)));
     if let Some(keep) = prune_to.filter(|_| flags.dry_run) {
         return dry_run(&flags.to, keep, &how).map_err(failed);
     }
-    super::private_tmp::check(&flags.to, prune_to.is_some())?;
+    reject_private_tmp(&flags.to)?;
     super::waiting::exit_on_signal(backup::release_locks).map_err(|error| Failure::failed(&error))?;
     if !flags.from_data_dir.is_empty() {
         return save_offline(&flags, &how);
@@ -131,18 +134,22 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let mut catalogue = Catalogue::open(&flags.to).map_err(failed)?;
     catalogue.check_kind(how.recipients.is_some()).map_err(failed)?;
     warn(&catalogue);
-    // The disk may be full. One backup must outlast a failed copy, however old it is.
-    how.thin_to = keep.max(flags.keep_for.and(Some(1))).and_then(NonZeroUsize::new);
+    if flags.prune_first {
+        // One backup must outlast a failed copy, however old it is.
+        how.thin_to = NonZeroUsize::new(keep.unwrap_or(1));
+    }
     let mut progress = Progress::new();
     let mut told = |at: backup::Progress| progress.tell("copying", at.copied, Unit::Bytes(at.new));
     let before = catalogue.backups().len();
-    let saved = super::block_on(async {
-        // If this member lags or has corrupt data, another may not.
-        let is_retryable = |error: &BackupError| {
-            error.is_corrupt_member() || matches!(error, BackupError::Store(error) if error.is_retryable())
+    let Saved { backup, copied_bytes } = super::block_on(async {
+        // If this member lags, is cut off or has corrupt data, another may not.
+        let is_retryable = |error: &BackupError| match error {
+            BackupError::Store(error) => error.is_retryable(),
+            BackupError::NoQuorum => true,
+            error => error.is_corrupt_member(),
         };
         let save = async |client: &Client, options: &ClientOptions| {
-            backup::save_cluster_with(client, options, &mut catalogue, &how, &mut told).await
+            backup::save_cluster(client, options, &mut catalogue, &how, &mut told).await
         };
         let (client, saved) = super::endpoints::try_each(&flags.store.store(), is_retryable, save).await?;
         let saved = saved.map_err(|error| match is_retryable(&error) {
@@ -152,50 +159,19 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             )),
             false => failed(error),
         })?;
-        // A stale backup must not silence the alert on missing ones.
-        if catalogue.stale_last().is_none() {
+        // A backup that may be stale must not silence the alert on missing ones.
+        if !flags.allow_stale {
             report_stored(&client).await;
         }
         Ok::<_, Failure>(saved)
     })??;
     drop(progress);
-    let (Saved { backup, copied_bytes }, reached) = saved;
-    if backup.revision < reached {
-        eprintln!(
-            "keelson: warning: the backup ends with revision {}, but the cluster had reached {reached}: one replica set's member is \
-             behind. List another member of that set first in --endpoints, or restore with --bump-revision and --mark-compacted",
-            backup.revision
-        );
-    }
-    if backup.lacked_quorum() {
-        eprintln!(
-            "keelson: warning: a member had no quorum, so the backup may lack writes that other members acknowledged"
-        );
-    }
     if flags.accept_fresh_start && !backup.is_fresh_start() {
         eprintln!(
             "keelson: warning: --accept-fresh-start was not needed; remove it, or a cluster that loses its data will displace these backups"
         );
     }
-    if flags.reinstate && !catalogue.backups().last().is_some_and(Backup::is_reinstated) {
-        return Err(Failure::failed(
-            &"the backup is stored, but its history is not reinstated: the member has no quorum, or lacks changes that an earlier \
-              backup of its cluster has. Start the other members, and try again",
-        ));
-    }
-    warn_if_stale(&catalogue);
-    let histories: Vec<_> =
-        catalogue.standings().iter().filter(|(_, it)| !it.is_stale).map(|(_, it)| it.history).collect();
-    if let [earlier @ .., previous, last] = &histories[..]
-        && previous != last
-        && earlier.contains(last)
-        && !flags.reinstate
-    {
-        eprintln!(
-            "keelson: warning: the cluster has gone back to its history from before a restore, which is the default of restores again"
-        );
-    }
-    let mut text = format!("{}, {} copied\n", line(&backup), bytes(copied_bytes));
+    let mut text = format!("{}, {} copied\n{}", line(&backup), bytes(copied_bytes), stale_line(&catalogue));
     if let Some(keep) = prune_to {
         catalogue.prune_before(keep, how.keep_since_ms).map_err(failed)?;
         let gone = before + 1 - catalogue.backups().len();
@@ -231,26 +207,27 @@ fn save_offline(flags: &Flags, how: &SaveOptions) -> Result<String, Failure> {
     let (Saved { backup, .. }, recovered) =
         super::block_on(dirs.save(mode, &mut catalogue, how, &mut told))?.map_err(failed)?;
     drop(progress);
-    warn_if_stale(&catalogue);
-    Ok(format!("{}\n{}", line(&backup), super::backup_offline::report(&recovered)))
+    Ok(format!("{}\n{}{}", line(&backup), stale_line(&catalogue), super::backup_offline::report(&recovered)))
 }
 
-/// Warns if the backup that was just taken has older data than an earlier one.
-fn warn_if_stale(catalogue: &Catalogue) {
-    if let Some((last, newest)) = catalogue.stale_last() {
-        let remedy = if catalogue.protected().contains(&last) {
-            "Another cluster has replaced this one, so stop it and its backups. If its data is the one to keep, stop the other \
-             cluster instead, and back this one up once with --reinstate"
-        } else {
-            "Check the source; if its data is the one to keep, back it up to a new location"
-        };
-        eprintln!(
-            "keelson: warning: this backup is stale: an earlier backup has newer data, and stays the default of a restore: {}. Only \
-             `--at {}` restores this one. {remedy}",
-            line(newest),
-            last.restore_point(last.revision)
-        );
+/// How to restore the backup that was just taken, if it is stale; otherwise empty.
+fn stale_line(catalogue: &Catalogue) -> String {
+    catalogue.stale_last().map_or_else(String::new, |(last, _)| {
+        format!("this backup is stale; only --at {} restores it\n", last.restore_point(last.revision))
+    })
+}
+
+/// Keeps backups out of the private `/tmp` and `/var/tmp` of a systemd service.
+fn reject_private_tmp(location: &Path) -> Result<(), Failure> {
+    let is_url = location.to_str().is_some_and(|text| text.to_ascii_lowercase().starts_with("s3:"));
+    if is_url || !platform::is_in_private_tmp(location) {
+        return Ok(());
     }
+    Err(Failure::failed(&format!(
+        "{} is in the service's private temporary directory (PrivateTmp), which systemd deletes when the service stops; back up \
+         to a directory outside /tmp and /var/tmp, or to S3",
+        location.display()
+    )))
 }
 
 /// Reports the stored backup to the member, which updates its last-backup metric. A failure is only a
@@ -362,9 +339,10 @@ fn line(backup: &Backup) -> String {
         None if backup.is_clean() => "clean, ",
         None => "",
     };
+    let quorum = if backup.lacked_quorum() && backup.offline().is_none() { "no quorum, " } else { "" };
     let encrypted = if backup.is_encrypted() { "encrypted, " } else { "" };
     format!(
-        "{}  revisions {oldest} to {revision}, {sets}{kind}{encrypted}{}",
+        "{}  revisions {oldest} to {revision}, {sets}{kind}{quorum}{encrypted}{}",
         backup.time(),
         bytes(backup.bytes())
     )

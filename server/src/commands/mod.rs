@@ -29,7 +29,6 @@ mod moment;
 pub(crate) mod output;
 mod password;
 mod policy;
-mod private_tmp;
 mod progress;
 mod ranges;
 mod recover;

@@ -5,20 +5,12 @@ use std::time::Duration;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};
 
-/// A period that ends now.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Retention {
-    pub(super) period: Duration,
-    /// Whether it has the unit `m` where months may be meant, as they are in restic and borg.
-    pub(super) is_ambiguous: bool,
-}
-
 /// Parses a duration in Go's notation, or with the units of `--at "3 months ago"`.
-pub(super) fn parse(text: &str) -> Result<Retention, String> {
+pub(super) fn parse(text: &str) -> Result<Duration, String> {
     parse_until(text.trim(), Timestamp::now())
 }
 
-fn parse_until(text: &str, now: Timestamp) -> Result<Retention, String> {
+fn parse_until(text: &str, now: Timestamp) -> Result<Duration, String> {
     if text.contains(['#', ';']) {
         return Err("the period is followed by a comment; move that to a line of its own".to_owned());
     }
@@ -35,8 +27,11 @@ fn parse_until(text: &str, now: Timestamp) -> Result<Retention, String> {
         return Err("the duration must be positive".to_owned());
     }
     let units = text.split(|it: char| !it.is_alphabetic());
-    let is_ambiguous = units.take_while(|unit| !unit.starts_with('h')).any(|unit| unit == "m");
-    Ok(Retention { period, is_ambiguous })
+    // In restic and borg, `m` is a month. After hours it can only be minutes.
+    if units.take_while(|unit| !unit.starts_with('h')).any(|unit| unit == "m") {
+        return Err("the unit m is ambiguous; write mo for months, or min for minutes".to_owned());
+    }
+    Ok(period)
 }
 
 #[cfg(test)]
@@ -44,24 +39,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_period_has_calendar_units_and_m_is_a_minute() {
+    fn a_period_has_calendar_units_and_no_ambiguous_one() {
         const DAY: u64 = 24 * 60;
         let now = "2027-03-15T12:00:00Z".parse().unwrap();
-        for (text, minutes, is_ambiguous) in [
-            ("1.5d", 36 * 60, false),
-            ("4w", 28 * DAY, false),
-            ("30 days", 30 * DAY, false),
-            ("1mo", 28 * DAY, false),
-            ("3 months", 90 * DAY, false),
-            ("1 year, 1 week", 372 * DAY, false),
-            ("1min", 1, false),
-            ("1h30m", 90, false),
-            ("1m", 1, true),
-            ("1m7d", 7 * DAY + 1, true),
-            ("1y6m", 365 * DAY + 6, true),
+        for (text, minutes) in [
+            ("1.5d", 36 * 60),
+            ("4w", 28 * DAY),
+            ("30 days", 30 * DAY),
+            ("1mo", 28 * DAY),
+            ("3 months", 90 * DAY),
+            ("1 year, 1 week", 372 * DAY),
+            ("1min", 1),
+            ("1h30m", 90),
         ] {
-            let want = Retention { period: Duration::from_secs(60 * minutes), is_ambiguous };
-            assert_eq!(parse_until(text, now), Ok(want), "{text}");
+            assert_eq!(parse_until(text, now), Ok(Duration::from_secs(60 * minutes)), "{text}");
+        }
+        for text in ["1m", "6 m", "1m7d", "1y6m"] {
+            assert!(parse_until(text, now).unwrap_err().contains("mo for months"), "{text}");
         }
         for text in ["", "7", "0", "0 days", "-1d", "4w ago", "1M", "99999y", "forever"] {
             assert!(parse_until(text, now).is_err(), "{text}");

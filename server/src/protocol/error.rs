@@ -142,6 +142,14 @@ pub(crate) fn snapshot_status(error: &Error) -> Status {
     }
 }
 
+/// The status for a snapshot that may lack acknowledged writes. Its code is as in [`snapshot_status`].
+pub(crate) fn unconfirmed_snapshot() -> Status {
+    Status::failed_precondition(
+        "keelson: no quorum has confirmed that this member is up to date; retry, or use another member. To back up what it \
+         has, run `keelson backup --allow-stale`",
+    )
+}
+
 /// The status that a lagging member returns while it sheds its clients.
 pub(crate) fn left_behind() -> Status {
     Status::unavailable("keelson: member cannot keep up with the cluster; use another endpoint")

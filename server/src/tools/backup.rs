@@ -58,7 +58,7 @@ pub use restore::{
     At, OFFLINE_BUMP, Restored, restore, restore_bumped, restore_from, restore_member, restore_member_with,
 };
 pub use s3::release_locks;
-pub use save::{SaveOptions, Saved, save, save_cluster, save_cluster_with};
+pub use save::{SaveOptions, Saved, save, save_cluster};
 pub use undo::ExpiredKeys;
 
 /// Why a backup or a restore failed.
@@ -70,6 +70,12 @@ pub enum BackupError {
     /// The backup location cannot be used or written, or the encryption keys are wrong.
     #[error("{0}")]
     Folder(String),
+    /// No quorum has confirmed that a member has every acknowledged write. Another member may reach one.
+    #[error(
+        "no quorum has confirmed that the member is up to date, so no backup was added or deleted (--allow-stale backs up \
+         what it has)"
+    )]
+    NoQuorum,
     /// A file is corrupt.
     #[error("{file} is corrupt: {reason}")]
     Damaged {

@@ -614,6 +614,16 @@ fn one_backup_that_cannot_be_read_does_not_keep_anybody_from_the_others() {
         assert!(error.to_string().contains("is corrupt"), "{error}");
         restore(folder.path(), At::Revision(11), &small(dir.path()), &mut |_| ())
             .expect("the first one has it");
+        let (client, mut how) = (client(running).await, server::backup::SaveOptions::default());
+        for allows_stale in [false, true] {
+            how.allows_stale = allows_stale;
+            let (options, mut catalogue) =
+                (ClientOptions::default(), Catalogue::open(folder.path()).expect("opened"));
+            let saved =
+                soon(server::backup::save_cluster(&client, &options, &mut catalogue, &how, &mut |_| ()))
+                    .await;
+            assert_eq!(saved.is_ok(), allows_stale, "the corrupt one may have newer data");
+        }
         backup(running, folder.path()).await;
         let dir = tempfile::tempdir().expect("a directory");
         restore(folder.path(), At::Newest, &small(dir.path()), &mut |_| ()).expect("a newer one is whole");

@@ -6,7 +6,7 @@ use futures_util::stream::{self, BoxStream, StreamExt as _};
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
-use server::backup::{Catalogue, save};
+use server::backup::{Catalogue, SaveOptions, save_cluster};
 use server::client::{Client, ClientOptions};
 use server::pb::keelsonpb as pb;
 use server::pb::keelsonpb::backups_server::{Backups, BackupsServer};
@@ -48,7 +48,12 @@ async fn rejected(directory: &Path, file: pb::CheckpointFile) -> String {
     let client =
         Client::connect(&ClientOptions { endpoints, ..ClientOptions::default() }).await.expect("connected");
     let mut catalogue = Catalogue::open(directory).expect("a directory");
-    soon(save(&client, &mut catalogue, None, &mut |_| ())).await.expect_err("no backup").to_string()
+    // The mock reports no quorum.
+    let mut how = SaveOptions::default();
+    how.allows_stale = true;
+    let saved =
+        soon(save_cluster(&client, &ClientOptions::default(), &mut catalogue, &how, &mut |_| ())).await;
+    saved.expect_err("no backup").to_string()
 }
 
 #[tokio::test]

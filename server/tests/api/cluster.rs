@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use server::auth::AuthSettings;
-use server::backup::{At, Catalogue, restore, save};
+use server::backup::{At, Catalogue, SaveOptions, restore, save, save_cluster};
 use server::client::{Client, ClientOptions};
 use server::pb::authpb::{Permission, permission::Type};
 use server::pb::etcdserverpb::{
@@ -523,7 +523,10 @@ fn what_the_last_member_has_is_saved_without_the_others() {
         let endpoints = vec![hosts.address(0).to_string()];
         let client = Client::connect(&ClientOptions { endpoints, ..ClientOptions::default() }).await;
         let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
-        soon(save(&client.expect("connected"), &mut catalogue, None, &mut |_| ())).await.expect("saved");
+        let (client, mut how) = (client.expect("connected"), SaveOptions::default());
+        how.allows_stale = true;
+        let options = ClientOptions::default();
+        soon(save_cluster(&client, &options, &mut catalogue, &how, &mut |_| ())).await.expect("saved");
     });
     last.stop();
     last.wait().expect("it ends well");

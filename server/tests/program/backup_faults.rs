@@ -51,7 +51,7 @@ async fn corruption_fails_a_backup_exactly_if_a_restore_needs_the_data() {
         let client = connect(address).await;
         let backup = format!("backup --endpoints {address} --to {to} {public}");
         soon(put(&client, "/secrets/first", "v")).await;
-        if is_needed {
+        for _ in 0..if is_needed { 2 } else { 0 } {
             expect(place.run(&backup), Ok("to 2,"));
         }
         for marker in ["COMPACTED", "RETAINED"] {
@@ -70,9 +70,12 @@ async fn corruption_fails_a_backup_exactly_if_a_restore_needs_the_data() {
         for clean in ["", "--clean"] {
             expect(
                 place.run(&format!("{backup} --keep 1 {clean}")),
-                Err("the member's checkpoint is corrupt: corrupt data in 00000002.seg"),
+                Err("the member's checkpoint is corrupt: corrupt data in 00000003.seg"),
             );
         }
+        expect(place.run(&format!("check {to}")), Ok("backups: 2,"));
+        expect(place.run(&format!("{backup} --keep 1 --prune-first")), Err("checkpoint is corrupt"));
+        expect(place.run(&format!("check {to}")), Ok("backups: 1,"));
         expect(place.run(&format!("restore --from {to} {private} --data-dir {to}.data")), Ok("revision 2"));
     }
 }
@@ -164,9 +167,12 @@ async fn older_data_replaces_newer_only_in_a_forced_cluster() {
     std::fs::rename(place.path("old"), place.path("data")).unwrap();
 
     let (member, address) = start(&place, &[]);
-    for _ in 0..3 {
-        expect(backup(address), Ok("warning: this backup is stale"));
-    }
+    let before = place.files("bk");
+    expect(backup(address), Err("would be stale, since restores use revision 3"));
+    assert!(place.files("bk") == before);
+    let allowed = format!("backup --endpoints {address} --to bk --allow-stale");
+    expect(place.run(&format!("{allowed} --keep 1")), Err("cannot be used with"));
+    expect(place.run(&allowed), Ok("this backup is stale; only --at 2@"));
     let (_, list) = place.run("backup --to bk --list");
     assert!(list.lines().count() == 2 && list.ends_with("stale\n"), "{list}");
     expect(place.run("restore --from bk --data-dir newer"), Ok("up to revision 3"));
@@ -178,6 +184,27 @@ async fn older_data_replaces_newer_only_in_a_forced_cluster() {
     let (_, text) = backup(address);
     assert!(text.contains("removed: 2") && !text.contains("warning"), "{text}");
     expect(place.run("restore --from bk --data-dir forced"), Ok("up to revision 2"));
+}
+
+#[tokio::test]
+async fn a_cluster_from_before_a_restore_is_backed_up_only_once_it_is_reinstated() {
+    let (old, new, ports) = (Place::new(), Place::new(), (port(), port()));
+    let address = SocketAddr::from(([127, 0, 0, 1], ports.0));
+    let flags = |place: &Place| member(&place.path("."), ports.0, ports.1);
+    let location = old.path("bk").display().to_string();
+    let backup = async |place: &Place, more: &str| {
+        let _member = Running::ready(&mut keelson(&flags(place)));
+        soon(put(&connect(address).await, "k", "v")).await;
+        place.run(&format!("backup --endpoints {address} --to {location} {more}"))
+    };
+    expect(backup(&old, "").await, Ok("copied"));
+    let restore = [vec!["restore".to_owned(), format!("--from={location}")], flags(&new)].concat();
+    assert!(keelson(&restore).output().unwrap().status.success());
+    expect(backup(&new, "").await, Ok("copied"));
+    expect(backup(&old, "--keep 1").await, Err("Another cluster has replaced this one"));
+    expect(backup(&old, "--reinstate").await, Ok("to 4,"));
+    expect(backup(&new, "--keep 1").await, Err("Another cluster has replaced this one"));
+    expect(old.run("backup --to bk --check"), Ok("to 4,"));
 }
 
 #[tokio::test]
@@ -250,7 +277,7 @@ async fn an_emptied_or_foreign_cluster_displaces_no_backup() {
     for _ in 0..3 {
         soon(put(&connect(address).await, "k", "overtakes")).await;
     }
-    for flags in ["", "--keep 1", "--keep-for 1ns", "--clean"] {
+    for flags in ["", "--keep 1 --prune-first", "--keep-for 1ns", "--clean", "--allow-stale"] {
         backup(flags, Err(EMPTIED));
     }
     emptied.end("TERM");
@@ -278,7 +305,7 @@ async fn retention_by_age_removes_only_expired_backups() {
         ("--keep-for 1ns --keep 4", Ok("removed: 1")),
         ("--keep-for 0", Err("must be positive")),
         ("--dry-run", Err("--keep")),
-        ("--keep-for 1m --dry-run", Ok("1mo for a month")),
+        ("--keep-for 1m", Err("ambiguous")),
         ("--keep-for 4w --dry-run", Ok("remove 0 of 4")),
         ("--keep 1 --dry-run", Ok("remove 4 of 4")),
         ("--keep-for 1ns --dry-run", Ok("remove 3 of 4")),
@@ -428,7 +455,8 @@ async fn an_unreadable_file_is_neither_called_corrupt_nor_pruned() {
             expect(result, Err(&format!("cannot read bk/{name}")));
         }
     }
-    expect(backup(), Ok("removed: 0"));
+    expect(backup(), Err("That backup may have newer data"));
+    expect(place.run(&format!("backup --endpoints {address} --to bk --allow-stale")), Ok("copied"));
     expect(backup(), Ok("removed: 1"));
     assert!(names.iter().all(|name| place.path("bk").join(name).symlink_metadata().is_ok()));
 }

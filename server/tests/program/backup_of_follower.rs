@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use server::pb::etcdserverpb::SnapshotRequest;
+
 use crate::backups::expect;
 use crate::commands::run;
+use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::put;
 use crate::common::program::Running;
 use crate::common::surroundings::SlowSyncs;
-use crate::common::{Connection, bolt, soon};
+use crate::common::{Connection, bolt, page, soon};
 
 #[tokio::test]
 async fn a_follower_with_a_slow_disk_gives_all_acknowledged_writes_or_nothing() {
@@ -22,7 +25,7 @@ async fn a_follower_with_a_slow_disk_gives_all_acknowledged_writes_or_nothing() 
         snapshot.windows(key.len()).any(|bytes| bytes == key.as_bytes())
     };
     let to = format!("--to={}", hosts.root().join("backups").display());
-    let backup = || run(&["backup", &to, &format!("--endpoints={slow}")], &[]);
+    let backup = |flag| run(&["backup", &to, &format!("--endpoints={slow}"), flag], &[]);
 
     syncs.set_delay(Duration::from_millis(500));
     soon(put(&healthy, "first key", "")).await;
@@ -30,7 +33,7 @@ async fn a_follower_with_a_slow_disk_gives_all_acknowledged_writes_or_nothing() 
 
     syncs.set_delay(Duration::from_secs(3600));
     soon(put(&healthy, "second key", "")).await;
-    expect(backup(), Err("request timed out"));
+    expect(backup("--keep=1"), Err("request timed out"));
     lines.find("rejected a snapshot or backup");
     let both = format!("--endpoints={slow},{healthy}");
     expect(run(&["backup", &to, &both], &[]), Ok("revisions 1 to 3"));
@@ -38,8 +41,13 @@ async fn a_follower_with_a_slow_disk_gives_all_acknowledged_writes_or_nothing() 
     assert!(snapshot_has("second key").await);
 
     (0..2).for_each(|n| hosts.kill(n));
-    assert!(snapshot_has("second key").await);
-    lines.find("serving a snapshot or backup without a quorum");
-    expect(backup(), Ok("revisions 1 to 3"));
-    lines.find("serving a snapshot or backup without a quorum");
+    let mut maintenance = MaintenanceClient::new(Connection::new(slow).await);
+    let error = soon(maintenance.snapshot(SnapshotRequest {})).await.map(drop).unwrap_err();
+    assert_eq!(error.code(), tonic::Code::FailedPrecondition, "etcdctl must not retry it: {error}");
+    assert!(error.message().contains("--allow-stale"), "{error}");
+    expect(backup("--keep=1"), Err("no quorum has confirmed"));
+    expect(backup("--allow-stale"), Ok("revisions 1 to 3, no quorum,"));
+    assert_eq!(backup("--list").1.lines().count(), 2);
+    let metrics = page(slow, "GET", "/metrics").await.text;
+    assert!(metrics.contains("keelson_last_backup_timestamp_seconds{kind=\"incremental\"} 0\n"));
 }

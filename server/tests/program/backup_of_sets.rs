@@ -85,7 +85,18 @@ async fn two_sets_are_backed_up_as_one_and_restored() {
     }
     std::fs::write(hosts.root().join("snapshot.db"), snapshot).unwrap();
 
-    (3..6).for_each(|n| hosts.kill(n));
+    // The last member of set 1 has missed a write.
+    hosts.stop(5);
+    hosts.put(4, "y", "missed").await;
+    (3..5).for_each(|n| hosts.kill(n));
+    hosts.spawn(5, 6, "");
+    let behind = format!("backup --to {root}/behind --endpoints {}", hosts.address(0));
+    until(async || {
+        keelson(&format!("{behind} --allow-stale")).1.contains("to 7, replica sets 0 1, no quorum,")
+    })
+    .await;
+    expect(keelson(&behind), Err("no quorum has confirmed"));
+    hosts.kill(5);
     let lost = keelson(&format!("backup --to {root}/backups --endpoints {}", hosts.address(0)));
     expect(lost, Err("no member of replica set 1 responds"));
     let survivor = connect(&hosts, 0).await;

@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use age::secrecy::ExposeSecret as _;
-use server::backup::{Catalogue, Recipients, SaveOptions, save_cluster_with};
+use server::backup::{Catalogue, Recipients, SaveOptions, save_cluster};
 use server::client::{Client, ClientOptions};
 use server::pb::etcdserverpb as pb;
 
@@ -208,14 +208,13 @@ fn an_interrupted_backup_leaves_its_files_to_the_next_and_a_corrupt_member_adds_
         how.rate = Some(10_000);
         let (options, mut told) = (ClientOptions::default(), |_| ());
         tokio::select! {
-            saved = save_cluster_with(&client, &options, &mut catalogue, &how, &mut told) => panic!("{saved:?}"),
+            saved = save_cluster(&client, &options, &mut catalogue, &how, &mut told) => panic!("{saved:?}"),
             () = until(async || !place.shared().is_empty()) => {}
         }
         let left = place.shared();
         assert!(!place.has("enc", "/secrets/k") && catalogue.backups().is_empty());
         how.rate = None;
-        until(async || save_cluster_with(&client, &options, &mut catalogue, &how, &mut told).await.is_ok())
-            .await;
+        until(async || save_cluster(&client, &options, &mut catalogue, &how, &mut told).await.is_ok()).await;
         assert!(place.has("enc", &left[0]), "the entry lists it");
 
         let before = place.files("enc");
@@ -229,8 +228,7 @@ fn an_interrupted_backup_leaves_its_files_to_the_next_and_a_corrupt_member_adds_
             std::fs::write(&table, vec![0; std::fs::read(&table).unwrap().len()]).unwrap();
         }
         until(async || {
-            let error =
-                save_cluster_with(&client, &options, &mut catalogue, &how, &mut told).await.unwrap_err();
+            let error = save_cluster(&client, &options, &mut catalogue, &how, &mut told).await.unwrap_err();
             error.to_string().contains("checkpoint is corrupt")
         })
         .await;

@@ -82,7 +82,7 @@ async fn a_voter_without_a_quorum_is_backed_up_rather_than_a_learner() {
     let (members, dir) = (with_learner(2).await, tempfile::tempdir().unwrap());
     members.signal(1, "KILL");
     let endpoints = [2, 1, 0].map(|n| members.address(n).to_string()).join(",");
-    expect(at(&endpoints, &format!("backup --to {}", dir.path().display())), Ok("had no quorum"));
+    expect(at(&endpoints, &format!("backup --allow-stale --to {}", dir.path().display())), Ok("no quorum"));
 }
 
 #[tokio::test]

@@ -27,7 +27,7 @@ use super::hash::put_stored_key;
 use super::read_ahead::ReadAhead;
 use super::{Context, auth, maintenance};
 use crate::bolt::Bucket;
-use crate::protocol::error::snapshot_status;
+use crate::protocol::error::{snapshot_status, unconfirmed_snapshot};
 use crate::protocol::pb::authpb;
 use crate::protocol::pb::etcdserverpb::SnapshotResponse;
 use crate::protocol::{members, version};
@@ -42,11 +42,20 @@ pub(super) type Blobs = BoxStream<'static, Result<SnapshotResponse, Status>>;
 /// Opens a consistent view of the store, and starts to stream it.
 ///
 /// # Errors
-/// Those of the store, as gRPC statuses.
+/// [`unconfirmed_snapshot`]; those of the store, as gRPC statuses.
 pub(super) async fn begin(context: &Context, store: Store, call: Call) -> Result<Blobs, (Call, Status)> {
-    let opening = async { raft::Result::Ok((context.readers.reserve()?, store.whole_read().await?)) };
+    let opening = async {
+        let slot = context.readers.reserve()?;
+        store.check_root()?;
+        // Without a quorum, `whole_read` returns what this member has, and the response cannot say so.
+        store.linearizable_barrier().await?;
+        raft::Result::Ok((slot, store.whole_read().await?))
+    };
     let (slot, whole) = match opening.await {
         Ok(opened) => opened,
+        Err(raft::Error::NoLeader | raft::Error::LeaderChanged | raft::Error::Timeout) => {
+            return Err((call, unconfirmed_snapshot()));
+        }
         Err(error) => return Err((call, snapshot_status(&error))),
     };
     let (answers, answered) = mpsc::channel(WAITING_MAX);

@@ -171,13 +171,8 @@ impl Catalogue {
     }
 
     /// Adds a backup whose files are all complete.
-    pub(super) fn add(&mut self, mut backup: Backup) -> Result<()> {
-        self.pass_on_recoveries(&mut backup);
-        let reinstated = backup.reinstated && !backup.lacked_quorum() || self.continues_reinstated(&backup);
-        self.backups.push(Backup { reinstated, ..backup });
-        let stale = self.stale_last().is_some();
-        let reinstated = reinstated && !stale;
-        let backup = Backup { stale, reinstated, ..self.backups.pop().expect("it was just added") };
+    pub(super) fn add(&mut self, backup: Backup) -> Result<()> {
+        let backup = self.ranked(backup);
         let name = backup.name();
         self.storage.store(&name, &backup).map_err(|error| self.unwritten(&name, &error))?;
         self.backups.push(backup);
@@ -291,7 +286,10 @@ impl Catalogue {
     }
 
     pub(super) fn unwritten(&self, name: &str, error: &io::Error) -> BackupError {
-        BackupError::Folder(format!("{}/{name}: {error}", self.path))
+        let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        let remedy =
+            if is_full { "; free space, or run once with --prune-first and a lower --keep" } else { "" };
+        BackupError::Folder(format!("{}/{name}: {error}{remedy}", self.path))
     }
 }
 

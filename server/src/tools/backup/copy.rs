@@ -119,7 +119,7 @@ impl Copier<'_> {
     /// location.
     fn admit(&mut self, archive: &raft::Archive, clocks: raft::Clocks) -> Result<()> {
         self.backup.describe(archive, clocks);
-        self.catalogue.admit(self.backup, self.how.accepts_fresh_start)
+        self.how.admit(self.backup, self.catalogue)
     }
 
     /// Checks that every checkpoint lists the file `CURRENT`. A directory without `CURRENT` could open as a

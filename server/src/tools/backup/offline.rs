@@ -74,7 +74,7 @@ impl DataDirs {
         (backup.forks, backup.imported) = (recovered.forks.clone(), recovered.was_imported);
         backup.predecessors = recovered.predecessors.iter().map(Into::into).collect();
         // If its files cannot be removed now, the next backup does that.
-        catalogue.admit(&mut backup, how.accepts_fresh_start).inspect_err(|_| _ = catalogue.tidy())?;
+        how.admit(&mut backup, catalogue).inspect_err(|_| _ = catalogue.tidy())?;
         let backup = backup.concealed();
         catalogue.add(backup.clone())?;
         Ok((Saved { backup, copied_bytes }, recovered))

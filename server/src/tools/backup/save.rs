@@ -1,5 +1,8 @@
 //! Takes a backup: opens a checkpoint of each replica set at once, has `copy` store and verify them, and adds
 //! the catalogue entry.
+//!
+//! INVARIANT: unless [`SaveOptions::allows_stale`] is set, a backup is added only if a quorum has confirmed each
+//! checkpoint, and a restore would then select that backup.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -15,7 +18,7 @@ use super::copy::{Copier, CopyError};
 use super::entry::{Backup, empty};
 use super::keys::Recipients;
 use super::meter::Progress;
-use super::sharing::{Lists, with_stored_names};
+use super::sharing::with_stored_names;
 use super::source::{Source, unusable};
 use super::{BackupError, Result, remote, sets};
 use crate::client::{Client, ClientError, ClientOptions};
@@ -40,11 +43,14 @@ pub struct SaveOptions {
     /// Adds the backup even if its cluster neither continues the location's data nor began with a restore or
     /// an import.
     pub accepts_fresh_start: bool,
-    /// Makes the cluster's history the current one in the location, even if a recovery or a forced start has
-    /// replaced it. Has no effect without a quorum, or if the backup lacks changes of that same history.
+    /// Makes the cluster's history the current one in the location, even if a restore, a recovery or a forced
+    /// start has replaced it. Has no effect without a quorum, or if the backup lacks changes of that same history.
     pub reinstates: bool,
+    /// Adds the backup even without a quorum, or if the location may have newer data.
+    pub allows_stale: bool,
     /// Makes room before the copy: [thins](Catalogue::thin) the location to this many backups, if the running
-    /// cluster is known by then to belong there. They stay deleted if the copy fails. Ignored with `reinstates`.
+    /// cluster is known by then to belong there. They stay deleted if the copy fails. Must not be combined
+    /// with `reinstates`: until that backup is stored, its own history would be thinned first.
     pub thin_to: Option<NonZeroUsize>,
     /// Exempts the backups made since this time from `thin_to`: milliseconds since 1970.
     pub keep_since_ms: Option<u64>,
@@ -57,6 +63,12 @@ impl SaveOptions {
     pub fn keep_for(&mut self, period: Duration) {
         let period_ms = period.as_millis().try_into().unwrap_or(u64::MAX);
         self.keep_since_ms = Some(self.now_ms().saturating_sub(period_ms));
+    }
+
+    /// Checks that `backup`, which has been described, may be added to `catalogue`.
+    pub(super) fn admit(&self, backup: &mut Backup, catalogue: &Catalogue) -> Result<()> {
+        catalogue.admit(backup, self.accepts_fresh_start)?;
+        catalogue.check_newest(backup).or_else(|error| if self.allows_stale { Ok(()) } else { Err(error) })
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -95,32 +107,15 @@ pub async fn save(
 /// Backs up a cluster like [`save`], but supports several replica sets by copying from one member of each.
 /// The members are found among the endpoints of `options`, or else by their advertised client URLs.
 ///
-/// Also returns the highest revision that one of those members had beforehand; 0 for a single set. If the
-/// backup's revision is lower, another member was behind and could not catch up.
-///
 /// # Errors
 /// [`BackupError`]; existing backups are kept.
 pub async fn save_cluster(
     client: &Client,
     options: &ClientOptions,
     catalogue: &mut Catalogue,
-    rate: Option<u64>,
-    told: &mut dyn FnMut(Progress),
-) -> Result<(Saved, i64)> {
-    save_cluster_with(client, options, catalogue, &SaveOptions { rate, ..SaveOptions::default() }, told).await
-}
-
-/// Backs up a cluster like [`save_cluster`], with the options in `how`, such as encryption or a clean backup.
-///
-/// # Errors
-/// As `save_cluster`.
-pub async fn save_cluster_with(
-    client: &Client,
-    options: &ClientOptions,
-    catalogue: &mut Catalogue,
     how: &SaveOptions,
     told: &mut dyn FnMut(Progress),
-) -> Result<(Saved, i64)> {
+) -> Result<Saved> {
     let (mut client, mut attempts) = (client.clone(), 0);
     loop {
         attempts += 1;
@@ -131,8 +126,8 @@ pub async fn save_cluster_with(
                 if attempts == 1
                     && matches!(status.code(), Code::Unknown | Code::Cancelled | Code::Internal) => {}
             Err(error) => return Err(error),
-            Ok((sources, reached)) => match store(sources, made_ms, catalogue, how, told).await? {
-                Ok(saved) => return Ok((saved, reached)),
+            Ok(sources) => match store(sources, made_ms, catalogue, how, told).await? {
+                Ok(saved) => return Ok(saved),
                 Err(reason) if attempts == ATTEMPTS_MAX => return Err(incomplete(&reason)),
                 Err(_) => {}
             },
@@ -146,11 +141,10 @@ pub async fn save_cluster_with(
     }
 }
 
-/// Opens the checkpoints for one backup. Also returns the highest revision that the chosen members reported
-/// just before; 0 for a single replica set.
-async fn open_sources(client: &Client, options: &ClientOptions) -> Result<(Vec<Source>, i64)> {
+/// Opens the checkpoints for one backup.
+async fn open_sources(client: &Client, options: &ClientOptions) -> Result<Vec<Source>> {
     match Source::open(client, None).await {
-        Ok(source) => Ok((vec![source], 0)),
+        Ok(source) => Ok(vec![source]),
         Err(error) => {
             let Some(needed) = sets::needed(&error) else { return Err(error) };
             sets::open(client, options, &needed).await
@@ -174,13 +168,16 @@ async fn store(
     let listed: Vec<_> =
         sources.iter().map(|source| with_stored_names(source, &backup)).collect::<Result<_>>()?;
     let mut backup = backup.with_format(sets, encrypts);
-    prepare(&mut sources, &listed, &mut backup, catalogue, how).await?;
     let confirmations = try_join_all(sources.iter_mut().map(Source::is_confirmed)).await?;
     backup.confirmed = if confirmations.contains(&Some(false)) {
         Some(false)
     } else {
         confirmations.into_iter().min().flatten()
     };
+    if backup.confirmed != Some(true) && !how.allows_stale {
+        return Err(BackupError::NoQuorum);
+    }
+    prepare(&mut sources, &mut backup, catalogue, how).await?;
     let copied_bytes = match (Copier { sources, backup: &mut backup, catalogue, how, told }).run(listed).await
     {
         Ok(copied_bytes) => copied_bytes,
@@ -194,32 +191,22 @@ async fn store(
     Ok(Ok(Saved { backup, copied_bytes }))
 }
 
-/// Frees space in the location before the copy. Before it deletes backups or starts a full plain copy, it
-/// checks from the members' metadata that the backup belongs there. The copy's own check comes too late:
-/// after the deletion and, for a plain backup, after the transfer.
+/// Checks from the members' metadata that the backup belongs in the location, and frees space there. The copy's
+/// own check comes too late: after the deletion and, for a plain backup, after the transfer.
 async fn prepare(
     sources: &mut [Source],
-    listed: &Lists,
     backup: &mut Backup,
     catalogue: &mut Catalogue,
     how: &SaveOptions,
 ) -> Result<()> {
-    let keep = how.thin_to.map(NonZeroUsize::get).filter(|keep| *keep < catalogue.backups().len());
-    // Until a reinstatement is stored, its own history ranks last, and the copy needs that to be admitted.
-    let keep = keep.filter(|_| !how.reinstates);
-    let is_full_plain_copy = !backup.is_encrypted() && !backup.clean && {
-        let copies = catalogue.copies();
-        !copies.is_empty() && !listed.iter().flatten().any(|file| copies.contains_key(&*file.stored))
-    };
     // The copy reports checkpoints that do not open.
-    if (keep.is_some() || is_full_plain_copy || catalogue.displaced().is_some())
-        && sources.iter().all(|source| source.serves_ranges)
+    if sources.iter().all(|source| source.serves_ranges)
         && let Ok(opened) = remote::verify(sources, BTreeSet::new(), None).await?
     {
         backup.describe(&opened.archive, opened.clocks);
-        catalogue.admit(backup, how.accepts_fresh_start)?;
-        if let Some(keep) = keep {
-            catalogue.thin_before(keep, how.keep_since_ms)?;
+        how.admit(backup, catalogue)?;
+        if let Some(keep) = how.thin_to {
+            catalogue.thin_before(keep.get(), how.keep_since_ms)?;
         }
     }
     catalogue.tidy()

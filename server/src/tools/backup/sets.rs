@@ -24,13 +24,8 @@ pub(super) fn needed(error: &BackupError) -> Option<NeededSets> {
     (!sets.is_empty()).then_some(sets)
 }
 
-/// Opens a checkpoint on one member of each replica set. Also returns the highest revision that those members
-/// reported just before.
-pub(super) async fn open(
-    client: &Client,
-    options: &ClientOptions,
-    sets: &NeededSets,
-) -> Result<(Vec<Source>, i64)> {
+/// Opens a checkpoint on one member of each replica set.
+pub(super) async fn open(client: &Client, options: &ClientOptions, sets: &NeededSets) -> Result<Vec<Source>> {
     let cluster_id = Candidate::ask(client.clone()).await?.header.cluster_id;
     let members = client.known_members().await?;
     // If the given endpoint uses TLS, credentials must not be sent to another in plain text.
@@ -62,7 +57,6 @@ pub(super) async fn open(
         })
     };
     let chosen = try_join_all(sets.iter().map(choose)).await?;
-    let reached = chosen.iter().map(|(_, member)| member.header.revision).max().unwrap_or(0);
     let open = async |(set, member): &(SetId, Candidate)| {
         Source::open(&member.client, Some(*set)).await.map_err(|error| match error {
             BackupError::Store(ClientError::Refused(status)) => {
@@ -76,7 +70,7 @@ pub(super) async fn open(
             error => error,
         })
     };
-    Ok((try_join_all(chosen.iter().map(open)).await?, reached))
+    try_join_all(chosen.iter().map(open)).await
 }
 
 /// A reachable member that may be chosen to provide its replica set's checkpoint.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use server::backup::{
     At, Backup, BackupError, Catalogue, DataDirs, OfflineMode, Progress, Recipients, SaveOptions,
-    restore_member, save_cluster_with,
+    restore_member, save_cluster,
 };
 use server::client::ClientOptions;
 use server::pb::etcdserverpb as pb;
@@ -178,7 +178,7 @@ impl Life {
         told: &mut dyn FnMut(Progress),
     ) -> Result<Backup, BackupError> {
         let (client, mut catalogue) = (self.cluster.connect(n).await?, Catalogue::open(&self.location())?);
-        Ok(save_cluster_with(&client, &ClientOptions::default(), &mut catalogue, how, told).await?.0.backup)
+        Ok(save_cluster(&client, &ClientOptions::default(), &mut catalogue, how, told).await?.backup)
     }
 
     /// Backs up member `n`, and retries only while that is unavailable.
@@ -207,8 +207,9 @@ impl Life {
     async fn backup_offline(&mut self, n: usize) {
         let dirs = DataDirs::open(&[self.cluster.dir(n)], &self.location()).unwrap();
         let mut catalogue = Catalogue::open(&self.location()).unwrap();
-        let (saved, _) =
-            dirs.save(OfflineMode::Consistent, &mut catalogue, &self.options(), &mut |_| ()).await.unwrap();
+        let mut how = self.options();
+        how.allows_stale = true;
+        let (saved, _) = dirs.save(OfflineMode::Consistent, &mut catalogue, &how, &mut |_| ()).await.unwrap();
         self.record(n, saved.backup);
     }
 
@@ -262,7 +263,10 @@ impl Life {
             self.cluster.begin(n, &self.cluster.all(), "");
             let time_ms = now_ms(&HOST_SKEW_MS);
             for _ in 0..self.random.u32(1..3) {
-                self.backup(n).await;
+                let mut how = self.options();
+                assert!(matches!(self.try_backup(n, &how).await, Err(BackupError::NoQuorum)));
+                how.allows_stale = true;
+                self.try_backup(n, &how).await.unwrap();
             }
             self.check_time_without_quorum(time_ms);
         }

@@ -51,7 +51,8 @@ async fn no_time_after_a_promotion_selects_the_old_site() {
             hosts.put(0, "only-there", "yes").await;
             times.push(now().await);
             hosts.put(0, "heartbeat", "yes").await;
-            assert_eq!(run_at(&hosts, 0, BACKUP).unwrap().1.contains("is stale"), value == "second");
+            let report = run(&hosts, &format!("{BACKUP} --allow-stale")).unwrap();
+            assert_eq!(report.contains("is stale"), value == "second");
             hosts.stop(0);
             hosts.start(1, 2, EXISTING);
             hosts.put(1, "site", value).await;
@@ -192,10 +193,7 @@ async fn the_old_site_stays_stale_after_a_copy_a_restore_and_a_salvage() {
             hosts.stop(0);
             hosts.start(0, 1, "--data-dir=old-site");
             hosts.put(0, "site", "runs on").await;
-            assert_has(
-                &run_at(&hosts, 0, &format!("{BACKUP} --keep 1")).unwrap().1,
-                &["this backup is stale"],
-            );
+            assert_has(&run(&hosts, &format!("{BACKUP} --keep 1")).unwrap_err(), &["would be stale"]);
             assert_eq!(default_revision(&hosts), revision, "{source:?}");
             hosts.stop(0);
             std::fs::remove_dir_all(hosts.dir(0)).unwrap();

@@ -60,7 +60,8 @@ async fn a_mistaken_promotion_loses_neither_history_and_can_be_taken_back() {
                 &run(&hosts, "backup --to backups --list").unwrap(),
                 &["predates a recovery, never pruned"],
             );
-            assert_has(&run_at(&hosts, 0, BACKUP).unwrap().1, &["this backup is stale", "--reinstate"]);
+            assert_has(&run(&hosts, BACKUP).unwrap_err(), &["would be stale", "--reinstate"]);
+            assert_has(&run(&hosts, "backup --to backups --allow-stale").unwrap(), &["is stale"]);
             assert_eq!(default_revision(&hosts), promoted);
         }
 
@@ -125,7 +126,7 @@ async fn a_second_recovery_exceeds_the_first_and_the_two_report_each_other() {
         assert_has(&hosts.logs(n, "was recovered too"), &["\"error\"", &hosts.peer_url(other)]);
     }
     hosts.put(1, "used", "again").await;
-    assert_has(&run_at(&hosts, 1, "backup --to backups").unwrap().1, &["this backup is stale"]);
+    assert_has(&run_at(&hosts, 1, "backup --to backups").unwrap_err(), &["would be stale"]);
     assert_eq!(default_revision(&hosts), revision);
 }
 

@@ -33,14 +33,14 @@ impl Catalogue {
     /// All backups with their standing, in the order in which they were made.
     #[must_use]
     pub fn standings(&self) -> Vec<(&Backup, Standing)> {
-        self.histories().0
+        self.histories(None).0
     }
 
     /// The newest backup of each history that may yet turn out to be the right one, because only a recovery or
     /// a reinstatement has ranked it below the current one. Pruning keeps these.
     #[must_use]
     pub fn protected(&self) -> Vec<&Backup> {
-        let ((_, mut tips), Some(newest)) = (self.histories(), self.newest_readable()) else {
+        let ((_, mut tips), Some(newest)) = (self.histories(None), self.newest_readable()) else {
             return Vec::new();
         };
         tips.retain(|tip| {
@@ -49,23 +49,66 @@ impl Catalogue {
         tips
     }
 
-    /// Whether `next` belongs to the current history, and that was reinstated.
-    pub(super) fn continues_reinstated(&self, next: &Backup) -> bool {
-        self.newest_readable().is_some_and(|newest| newest.reinstated && next.is_in_history_of(newest))
+    /// Checks that a restore would select `next` if it were added, and that no unreadable entry may have newer
+    /// data. Sets `next.stale`. Call it after `describe` and before `concealed`.
+    pub(in super::super) fn check_newest(&self, next: &mut Backup) -> Result<()> {
+        let (ranked, newest) = (self.ranked(next.clone().concealed()), self.newest_readable());
+        let (mut earlier, _) = self.histories(Some(&ranked));
+        let (_, own) = earlier.pop().expect("it is the last");
+        let is_of_current_history = newest.is_some_and(|newest| ranked.is_in_history_of(newest));
+        // New writes do not show that a restore was undone: the old cluster may run beside the restored one.
+        let was_current = earlier.iter().any(|(_, it)| !it.is_stale && it.history == own.history);
+        next.stale = ranked.stale || was_current && !is_of_current_history && !ranked.reinstated;
+        let earliest = newest.map(Backup::name).unwrap_or_default().min(next.name());
+        let reason = match (self.unreadable.iter().rfind(|(name, _)| *name > earliest), newest) {
+            (Some((name, error)), _) => {
+                format!(
+                    "{}. That backup may have newer data; make it readable, or delete it",
+                    self.unread(name, error)
+                )
+            }
+            (None, Some(newest)) if next.stale => {
+                let (revision, time) = (newest.revision, newest.time());
+                let cause = if is_of_current_history {
+                    "The member's data is older. To continue from it, run `keelson recover`, or specify another location"
+                } else {
+                    "Another cluster has replaced this one, so stop it and its backups. If its data is the one to keep, stop \
+                     the other cluster instead, and back this one up once with --reinstate"
+                };
+                format!(
+                    "this one would be stale, since restores use revision {revision} of the backup of {time}. {cause}"
+                )
+            }
+            _ => return Ok(()),
+        };
+        Err(BackupError::Folder(format!(
+            "no backup was added or deleted: {reason}. To store this backup anyway, pass --allow-stale"
+        )))
     }
 
-    /// The standings, and the backup with the newest data of each history.
-    fn histories(&self) -> (Vec<(&Backup, Standing)>, Vec<&Backup>) {
+    /// Completes the entry `next` with its rank among the stored backups.
+    pub(super) fn ranked(&self, mut next: Backup) -> Backup {
+        self.pass_on_recoveries(&mut next);
+        let inherits = self.newest_readable().is_some_and(|it| it.reinstated && next.is_in_history_of(it));
+        next.reinstated = next.reinstated && !next.lacked_quorum() || inherits;
+        next.stale = self.histories(Some(&next)).0.last().is_some_and(|(_, own)| own.is_stale);
+        next.reinstated &= !next.stale;
+        next
+    }
+
+    /// The standings, and the backup with the newest data of each history, as if `next` were added.
+    fn histories<'a>(&'a self, next: Option<&'a Backup>) -> (Vec<(&'a Backup, Standing)>, Vec<&'a Backup>) {
         let (mut tips, mut current, mut all): (Vec<&Backup>, _, _) = (Vec::new(), 0, Vec::new());
-        for backup in &self.backups {
+        for backup in self.backups.iter().chain(next) {
             let is_in = |history: &usize| tips.get(*history).is_some_and(|tip| backup.is_in_history_of(tip));
             let known = std::iter::once(current).chain((0..tips.len()).rev()).find(is_in);
             let is_replaced = tips.iter().any(|tip| tip.replaces(backup));
             let is_stale = match known {
                 Some(history) if backup.is_behind(tips[history]) => true,
                 Some(history) => {
-                    // A restore can be undone by going back to the old directories. New writes show that.
-                    let is_in_use = !backup.lacked_quorum()
+                    // Up to release 0.1.6, new writes made a history from before a restore the current one.
+                    let is_in_use = !backup.stale
+                        && !backup.lacked_quorum()
                         && (backup.confirmed.is_none() || backup.revision > tips[history].revision);
                     tips[history] = backup;
                     let is_overruled = is_replaced
@@ -209,7 +252,7 @@ pub(super) mod tests {
     use super::*;
 
     /// A revision, then flags: `r` restored, `f` forced, `q` no quorum, `o` by an old release, `l` its last
-    /// change is an early one.
+    /// change is an early one, `!` with `--reinstate`.
     fn backup((number, text): (u64, &str)) -> Backup {
         let store = u64::from(text.contains('r'));
         Backup {
@@ -217,6 +260,7 @@ pub(super) mod tests {
             changed_ms: if text.contains('l') { 0 } else { number },
             stores: [(1, store), (2, store)].into(),
             forks: text.contains('f').then_some((u64::MAX, 1)).into_iter().collect(),
+            reinstated: text.contains('!'),
             confirmed: (!text.contains('o')).then_some(!text.contains('q')),
             ..empty(number, number, 1)
         }
@@ -236,7 +280,8 @@ pub(super) mod tests {
             ("7 2f 9q", 1, 2, &[2, 3], "a lost member reappears"),
             ("2f 9q", 1, 1, &[1, 2], "also after its history was pruned"),
             ("3r 9ql", 1, 1, &[1, 2], "a member from before the restore"),
-            ("7 3r 8", 1, 3, &[3], "the restore was undone"),
+            ("7 3r 8 9", 1, 2, &[2, 4], "the old cluster runs beside the restored one"),
+            ("7 3r 7! 8", 1, 4, &[2, 4], "the restore was undone"),
             ("7 3r 7", 1, 2, &[2, 3], "the old directories were only started"),
             ("7 2f 9", 1, 2, &[2, 3], "the lost majority reappears"),
             ("2f 9", 1, 1, &[1, 2], "likewise"),
@@ -245,7 +290,11 @@ pub(super) mod tests {
         ] {
             let dir = tempfile::tempdir().unwrap();
             let mut catalogue = Catalogue::open(dir.path()).unwrap();
-            (1..).zip(made.split(' ')).for_each(|it| catalogue.add(backup(it)).unwrap());
+            for mut next in (1..).zip(made.split(' ')).map(backup) {
+                let is_accepted = catalogue.check_newest(&mut next).is_ok();
+                catalogue.add(next).unwrap();
+                assert_eq!(is_accepted, catalogue.stale_last().is_none(), "{why}");
+            }
             assert_eq!(catalogue.newest().unwrap().number, newest, "{why}");
             catalogue.prune(keep).unwrap();
             let catalogue = Catalogue::open_read_only(dir.path()).unwrap();
@@ -312,7 +361,7 @@ pub(super) mod tests {
             ("A1 B5 R2 R3 A2 A3", 4, &[4, 6], "and after a restore from before the recovery"),
             ("A1 B5 R2 E7 E8 A2 A3", 5, &[3, 5, 7], "and a recovery of that"),
             ("A1 B5 C7 S6 S7", 5, &[1, 2, 5], "a restore of the first attempt outranks the second"),
-            ("A1 B5 S6 B6", 4, &[1, 4], "a restore can still be undone"),
+            ("A1 B5 S6 B6", 4, &[1, 4], "up to release 0.1.6, new writes undid a restore"),
         ] {
             for encrypts in [false, true] {
                 let dir = tempfile::tempdir().unwrap();
