@@ -60,6 +60,8 @@ fn codecs() -> Vec<Codec> {
         ),
         Codec::json::<Identity>("Identity"),
         Codec::json::<crate::state::Predecessor>("Predecessor"),
+        Codec::json::<crate::state::Lease>("Lease"),
+        Codec::json::<crate::state::Source>("Source"),
         Codec::postcard::<Command>("ASK"),
         Codec::postcard::<(Result<At<Response>>, u64)>("ASK.response"),
         Codec::postcard::<(GroupId, Command)>("ASK_GROUP"),

@@ -52,18 +52,18 @@ pub use read::{
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use read::{RangeChunk, RangeStream};
 pub use replica::DiskReader;
-pub use state::{Predecessor, is_fork_id};
+pub use state::{Policies, Predecessor, is_fork_id};
 pub use store::{MemberVersion, Metrics, Store};
 pub use transfer::{
-    Archive, Asker, Bump, Clocks, Deletion, Import, ImportTail, ImportedChange, LoggedRequest, PeerSurvey,
-    Rebuild, RebuildPort, RecoverOptions, Recovered, Recovery, RevisionAt, Salvage, Salvaged, StoppedMember,
-    Survivors, Unstarted, cancel_rebuild, diverged_store, format1, has_complete_copy, is_force_outdated,
-    join, join_with_urls, mark_corrupt, partial_set, renew_damaged, unfinished,
+    Archive, Asker, Clocks, Deletion, FinishOptions, Import, ImportTail, ImportedChange, LoggedRequest,
+    PeerSurvey, Rebuild, RebuildPort, RecoverOptions, Recovered, Recovery, RevisionAt, Salvage, Salvaged,
+    StoppedMember, Survivors, Unstarted, cancel_rebuild, diverged_store, format1, has_complete_copy,
+    is_force_outdated, join, join_with_urls, mark_corrupt, partial_set, renew_damaged, unfinished,
 };
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{
-    Budget, Build, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberDates, Monitor, Result,
-    Spawner, Task, activity, auth, is_standby, policy, ranges, request, sets, space,
+    Budget, Build, Bump, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberDates, Monitor, Past,
+    Result, Spawner, Task, activity, auth, is_standby, policy, ranges, request, sets, space,
 };
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use watch::SharedEncoding;

@@ -304,7 +304,7 @@ job_backup() { online "$server" backup --endpoints "$(client_url 1)" --to "$data
 job_snapshot() { online_ctl snapshot save "$data/snapshot.db"; }
 job_salvage() { create_store "$server" salvage --from "$data/m1"; }
 job_import() {
-  create_store "$server" import --from "$data/snapshot.db"
+  create_store "$server" import --from "$data/snapshot.db" --bump-revision 0
   rm "$data/snapshot.db"
 }
 job_restore() {
@@ -312,7 +312,7 @@ job_restore() {
     create_store "$etcdutl" snapshot restore "$data/snapshot.db"
     rm "$data/snapshot.db"
   else
-    create_store "$server" restore --from "$data/backups"
+    create_store "$server" restore --from "$data/backups" --bump-revision 0
     rm -r "$data/backups"
   fi
 }

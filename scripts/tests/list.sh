@@ -139,6 +139,7 @@ define kube/migrate "$kube kwok go" 'Migration of a running Kubernetes cluster f
 define kube/quorum-alert "$member prometheus" 'Prometheus fires the quorum alert when two of three members are killed'
 define kube/quota "$kube kwok go" 'Leader election survives a store at its quota, and a cleanup clears the alarm'
 define kube/ranges "$kube" 'No request fails and no watch restarts while ranges split, move and merge'
+define kube/restore "$kube" "A restore without flags leaves the cache of a running kube-apiserver equal to the store"
 define kube/rolling "$kube kwok go" 'Certificates and members are replaced under Kubernetes'
 define kube/rounds "$kube kwok go" 'Kubernetes on three members whose leader is killed every 20 s'
 arguments --minutes 5

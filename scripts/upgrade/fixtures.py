@@ -7,7 +7,7 @@ RELEASE is a commit and BINARY its `keelson`, with its `keelson-operator`, `keel
 Needs etcdctl 3.6 or later on the PATH and six free ports on loopback.
 Writes compat/releases/RELEASE/: each NAME.tar.gz has data or backup directories and record.txt, what the release served
 from them; surface.txt lists its subcommands, flags, routes, metrics and chart values.
-With `unreleased` as RELEASE, it writes only two sets and their backup, to compat/formats/N/ for the newest version N of BINARY.
+With `unreleased` as RELEASE, it writes only restored.tar.gz, to compat/formats/N/ for the newest version N of BINARY.
 With --only-recovered, it writes only recovered.tar.gz, and needs no other binary of the release.
 """
 
@@ -470,16 +470,26 @@ def save_recovered(binary: str, port: int, out: Path) -> None:
 
 
 def unreleased_format(binary: str, port: int) -> None:
-    def version(name: str) -> str:
-        return str(re.findall(rf"^keelson_{name} (\d+)$", cluster.page("/metrics")[1], re.MULTILINE)[0])
-
-    with Cluster(binary, port, 6) as cluster:
-        compacted = fill_two_sets(cluster)
-        newest = version("max_cluster_version")
-        wait_for(lambda: version("cluster_version") == newest, f"cluster version {newest}")
+    """Restores a backup of three groups twice: m1 has raised its revision and served, and `unstarted` has yet to."""
+    flags = ("--raft-groups=3", "--raft-boundaries=/g,/p")
+    with Cluster(binary, port, 1) as cluster:
+        cluster.start(*flags)
+        change_keys(cluster, "before")
+        cluster.keelson("backup", "--to=backup")
+        cluster.kill()
+        (cluster.directory / "m1").rename(cluster.directory / "lost")
+        for name in ("m1", "unstarted"):
+            restore = [binary, "restore", "--from=backup", f"--data-dir={name}", "--log-segment-bytes=1048576", *flags]
+            subprocess.run(restore, cwd=cluster.directory, check=True)
+        cluster.start(*flags)
+        compacted = cluster.revision()
+        cluster.run("put", "/a/counter", "after")
+        record(cluster, compacted)
+        newest = re.findall(r"^keelson_max_cluster_version (\d+)$", cluster.page("/metrics")[1], re.MULTILINE)[0]
+        cluster.kill()
         out = ROOT / "compat" / "formats" / newest
         out.mkdir(exist_ok=True)
-        save(cluster, out, "two-sets", compacted)
+        cluster.archive(out / "restored.tar.gz", "m1", "unstarted")
 
 
 def later_release(release: str, binary: str, port: int, out: Path) -> set[str]:

@@ -6,7 +6,7 @@ use rand::Rng;
 use super::checks::{self, MEMBER_BOUND};
 use super::cluster::{Kind, Software};
 use super::plan::{Beginning, Fault, Plan, Security, Topology, pick};
-use super::restore::{BUMP, Source};
+use super::restore::Source;
 use super::run::Life;
 use super::workload::RANGE_STARTS;
 use super::{Result, disk, setup_failed};
@@ -103,15 +103,20 @@ impl Life {
         let (from, revision) =
             (self.cluster.directory.join("etcd-data"), self.workload.recorder.newest_revision());
         // A cluster with several sets can be imported only from a snapshot.
-        if self.random.random() || self.topology == Topology::Sets {
+        let is_snapshot = self.random.random() || self.topology == Topology::Sets;
+        if is_snapshot {
             self.etcdctl(&["snapshot", "save", &from.to_string_lossy()], &[]).await?;
         } else {
             self.cluster.stop(1).await?;
             disk::copy(&self.cluster.data_directory(1), &from)?;
         }
         self.cluster.software = software;
-        let command = vec!["import".to_owned(), path_flag("from", &from)];
-        self.replace_cluster(members, Source { command, revision, bump: Some(0) }).await
+        let source = if is_snapshot {
+            self.source("import", &from, revision, self.default_bump())
+        } else {
+            Source { command: vec!["import".to_owned(), path_flag("from", &from)], revision, bump: Some(0) }
+        };
+        self.replace_cluster(members, source).await
     }
 
     /// Creates each new member by salvaging a stopped member's directory, which has lost two files that a
@@ -126,8 +131,7 @@ impl Life {
         for name in ["IDENTITY", "CURRENT"] {
             std::fs::remove_file(from.join(name)).map_err(|error| setup_failed(name, error))?;
         }
-        let command = vec!["salvage".to_owned(), path_flag("from", &from)];
-        self.replace_cluster(members, Source { command, revision, bump: Some(BUMP) }).await
+        self.replace_cluster(members, self.source("salvage", &from, revision, self.default_bump())).await
     }
 
     /// Stops etcd's members, and starts Keelson on their directories. The watcher resumes.

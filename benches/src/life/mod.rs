@@ -24,7 +24,7 @@
 //! * While one member has a fault, an intact majority serves within a bound. Afterwards every member does,
 //!   and a corrupt one passes a scrub again.
 //! * No member exits unless it was stopped or removed, or is new and reaches no peer or has no room for its
-//!   identity. The lease does not expire.
+//!   identity. The lease does not expire, but a restore or a recovery ends its session.
 //! * A standby catches up after every step and fault.
 //! * Users keep their rights, and old members that return after a recovery change nothing, nor do their
 //!   backups. They exit with 0, unless the cluster was forced and the survivor never knew one of them.

@@ -1,7 +1,7 @@
 //! `keelson recover` after the loss of a quorum, a set or the site, and the checks of its promises.
 //!
-//! It keeps every revision that the survivors have served, the lease, the groups and the cluster version. No
-//! watch resumes across it, and backups go on to the same location. A run that is killed can be repeated.
+//! It keeps every revision that the survivors have served, the groups and the cluster version. No watch or
+//! session lasts across it, and backups go on to the same location. A run that is killed can be repeated.
 //! It may follow a first [attempt](super::attempt), or give way to a restore before it has a backup.
 //!
 //! It must refuse while the old quorum serves. A backup of the old members that return must be stale, and no
@@ -20,7 +20,6 @@ use super::plan::{Step, pick};
 use super::renames::{Direction, RenameTrap};
 use super::run::Life;
 use super::tools::{number_after, unexpected};
-use super::workload::Workload;
 use super::{Result, disk, kept, setup_failed};
 use crate::launch::path_flag;
 use crate::rounds::record::Finding;
@@ -80,8 +79,7 @@ impl Life {
         for from in resumed.into_iter().chain(attempted.map(|seen| seen + 1)) {
             checks::watch_is_compacted(&mut self.cluster, survivor, from, listing.0).await?;
         }
-        let before = std::mem::replace(&mut self.workload, Workload::new(listing.0, listing.1));
-        self.start_clients();
+        let before = self.begin_history(survivor, listing, true).await?;
         self.settle().await?;
         self.check_metadata(&metadata).await?;
         self.settle().await?;

@@ -3,27 +3,29 @@
 //! The manual bounds the loss. A backup has every write that was acknowledged before it began. Up to that
 //! revision the new cluster must have exactly what the clients saw.
 //!
-//! No watch may resume across a restore with `--bump-to-time`.
+//! No watch may resume across a restore with the default bump. No session may outlive any bump: the key of
+//! the lease stands for a lock, which stays taken until its holder has learnt of that.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use jiff::Timestamp;
 use rand::Rng;
 use rand::seq::SliceRandom;
 
+use super::checks::{Listing, MEMBER_BOUND};
 use super::cluster::Kind;
 use super::plan::pick;
 use super::run::Life;
 use super::tools::{number_after, unexpected, word_after};
-use super::workload::{REQUEST_TIMEOUT, Workload};
+use super::workload::{REQUEST_TIMEOUT, Workload, renewed};
 use super::{Result, checks, disk};
 use crate::launch::path_flag;
 use crate::rounds::check;
 use crate::rounds::record::Finding;
 
-/// The default revision bump of a salvage, and of the restore of an offline backup.
-pub(super) const BUMP: i64 = 1_000_000_000;
+/// The bump where the default one is not available.
+const BUMP: i64 = 1_000_000_000;
 
 pub(super) struct Backup {
     pub(super) location: PathBuf,
@@ -37,7 +39,7 @@ pub(super) struct Source {
     pub(super) command: Vec<String>,
     /// The data has at least this revision of the current history.
     pub(super) revision: i64,
-    /// What the command adds to the revision; `None` for a restore that bumps to the time.
+    /// What the command adds to the revision; `None` for the default, which follows the clock.
     pub(super) bump: Option<i64>,
 }
 
@@ -60,12 +62,12 @@ impl Life {
 
     /// Restores the newest backup as a cluster of `members`.
     pub(super) async fn restore(&mut self, members: usize) -> Result {
-        let by_time = if self.cluster.software.kind == Kind::Current { None } else { Some(BUMP) };
-        let bump = pick(&mut self.random, &[Some(0), Some(BUMP), by_time]);
+        let default = self.default_bump();
+        let bump = pick(&mut self.random, &[Some(0), default, default]);
         self.report("step", format!("Restore: bump {bump:?}"));
         checks::whole_history(&mut self.cluster, &self.workload).await?;
-        let (source, seen) = (self.last_backup(bump), self.workload.highest_seen());
-        self.replace_cluster_above(members, source, bump.is_none().then_some(seen)).await
+        let source = self.last_backup(bump);
+        self.replace_cluster(members, source).await
     }
 
     /// Replaces a recovered cluster that has no backup by the last backup of the one before, whose clients were
@@ -77,7 +79,7 @@ impl Life {
         self.cluster.abandoned.clear();
         let seen = std::mem::replace(&mut self.workload, before).highest_seen();
         let source = self.last_backup(None);
-        self.replace_cluster_above(members, source, Some(seen)).await
+        self.replace_cluster_above(members, source, seen).await
     }
 
     /// Restores `time`, at which the cluster that a recovery has replaced was writing. The result must be of the
@@ -113,11 +115,24 @@ impl Life {
 
     fn last_backup(&mut self, bump: Option<i64>) -> Source {
         let Backup { location, revision } = self.backup.take().expect("a backup was taken");
-        let mut command = vec!["restore".to_owned(), path_flag("from", &location)];
+        self.source("restore", &location, revision, bump)
+    }
+
+    /// `None`, unless the members' release or their hold needs a flag to agree on the revision.
+    pub(super) fn default_bump(&self) -> Option<i64> {
+        let software = &self.cluster.software;
+        (software.kind != Kind::Current || software.hold.is_some()).then_some(BUMP)
+    }
+
+    /// The data that `subcommand` reads `from` a file or directory.
+    pub(super) fn source(&self, subcommand: &str, from: &Path, revision: i64, bump: Option<i64>) -> Source {
+        let mut command = vec![subcommand.to_owned(), path_flag("from", from)];
         match bump {
-            Some(0) => {}
-            Some(bump) => command.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]),
-            None => command.push(format!("--bump-to-time={}", Timestamp::now())),
+            Some(bump) => {
+                command.extend([format!("--bump-revision={bump}"), format!("--mark-compacted={}", bump > 0)])
+            }
+            None => command
+                .extend(self.cluster.software.hold.map(|_| format!("--bump-to-time={}", Timestamp::now()))),
         }
         Source { command, revision, bump }
     }
@@ -150,23 +165,23 @@ impl Life {
         backup
             .extend(survivors.map(|number| path_flag("from-data-dir", &self.cluster.data_directory(number))));
         self.offline(&backup).await?;
-        let command = vec!["restore".to_owned(), path_flag("from", &location)];
-        self.replace_cluster(6, Source { command, revision, bump: Some(BUMP) }).await
+        self.replace_cluster(6, self.source("restore", &location, revision, self.default_bump())).await
     }
 
     /// Replaces the cluster by one with the data of `source`, and begins a new history. The old one must have
     /// been checked.
     pub(super) async fn replace_cluster(&mut self, members: usize, source: Source) -> Result {
-        self.replace_cluster_above(members, source, None).await
+        self.replace_cluster_above(members, source, self.workload.highest_seen()).await
     }
 
-    /// As [`Life::replace_cluster`]. A client that has `seen` a revision before must have to list again.
-    async fn replace_cluster_above(&mut self, members: usize, source: Source, seen: Option<i64>) -> Result {
+    /// As [`Life::replace_cluster`]. After the default bump, a client that has `seen` a revision must list again.
+    async fn replace_cluster_above(&mut self, members: usize, source: Source, seen: i64) -> Result {
         self.stop_clients();
         let output = self.start_new_cluster(members, source.command).await?;
         let (revision, rows) = checks::first_list(&mut self.cluster, 1).await?;
         let unbumped = match source.bump {
             Some(bump) => revision - bump,
+            None if self.cluster.software.hold.is_none() => number_after(&output, " revision ")?,
             None => {
                 let number = word_after(&output, " --at ")?.split('@').next().and_then(|it| it.parse().ok());
                 number.ok_or_else(|| unexpected(&output, "--at N"))?
@@ -178,7 +193,7 @@ impl Life {
             return Err(Finding::new("lost", detail));
         }
         check::listed(&checks::history(&self.workload), unbumped, &rows).map_or(Ok(()), Err)?;
-        if let Some(seen) = seen {
+        if source.bump.is_none() {
             if revision <= seen + 1 {
                 return Err(Finding::new(
                     "revisions",
@@ -187,9 +202,39 @@ impl Life {
             }
             checks::watch_is_compacted(&mut self.cluster, 1, seen + 1, revision).await?;
         }
-        self.workload = Workload::new(revision, rows);
+        self.begin_history(1, (revision, rows), source.bump != Some(0)).await.map(drop)
+    }
+
+    /// Starts new clients on the cluster that member `number` serves with `listing`, and returns the old ones.
+    /// If `is_bumped`, the old session must have ended, and the clients take its lock with a new one.
+    pub(super) async fn begin_history(
+        &mut self,
+        number: u16,
+        mut listing: Listing,
+        is_bumped: bool,
+    ) -> Result<Rc<Workload>> {
+        let endpoint = self.cluster.network.endpoint(number);
+        let has_ended = is_bumped && self.cluster.software.kind == Kind::Current;
+        if has_ended {
+            let ttl_seconds =
+                self.cluster.wait("the lease is renewed", MEMBER_BOUND, renewed(&endpoint)).await?;
+            if ttl_seconds > 0 {
+                return Err(Finding::new(
+                    "lease",
+                    format!("a session of the old cluster is renewed for {ttl_seconds} s"),
+                ));
+            }
+            self.report("outcome", "SessionEnded");
+            let revoked = self.workload.revoke(std::slice::from_ref(&endpoint));
+            self.cluster.wait("the lease is revoked", MEMBER_BOUND, revoked).await?;
+            listing = checks::first_list(&mut self.cluster, number).await?;
+        }
+        let before = std::mem::replace(&mut self.workload, Workload::new(listing.0, listing.1));
+        if has_ended {
+            self.cluster.wait("the lease is granted", MEMBER_BOUND, self.workload.grant(&endpoint)).await?;
+        }
         self.start_clients();
-        Ok(())
+        Ok(before)
     }
 
     /// Discards all members, runs `command` for each new one, and then starts them. Returns the last output.

@@ -254,6 +254,16 @@ async fn retry(endpoints: &[Endpoint], path: &'static str, request: Bytes, done:
     }
 }
 
+/// As [`renew`], with retries.
+pub(super) async fn renewed(endpoint: &Endpoint) -> i64 {
+    loop {
+        match timeout(REQUEST_TIMEOUT, renew(endpoint)).await {
+            Ok(Ok(ttl_seconds)) => return ttl_seconds,
+            _ => sleep(RETRY_PAUSE).await,
+        }
+    }
+}
+
 /// Renews the lease, and returns its time to live.
 async fn renew(endpoint: &Endpoint) -> Result<i64, Failure> {
     // A keepalive has the same single field as a revocation.

@@ -40,6 +40,8 @@ pub struct WholeRead {
     pub members: Vec<Member>,
     /// Users and roles.
     pub accounts: Accounts,
+    /// The admission and range policies.
+    pub policies: crate::state::Policies,
 }
 
 impl WholeRead {
@@ -60,6 +62,7 @@ impl WholeRead {
                 Err(Error::FutureRevision | Error::Compacted) => tokio::task::yield_now().await,
                 Err(error) => return Err(error),
                 Ok(history) => {
+                    let policies = state.policies();
                     let list = move || {
                         let leases = state.leases.iter().map(|(id, lease)| {
                             let left_ms = lease.deadline_ms.saturating_sub(now_ms);
@@ -78,6 +81,7 @@ impl WholeRead {
                         alarms: state.alarms.into_iter().collect(),
                         members: state.members.into_values().collect(),
                         accounts,
+                        policies,
                     });
                 }
             }

@@ -104,7 +104,8 @@ impl Store {
     /// Publishes this member's attributes if necessary, and waits until it is a voter or a learner.
     fn join(&self) -> Boxed<'_, ()> {
         boxed(async move {
-            let Parts { config, router, .. } = &*self.parts;
+            let Parts { config, router, applied, version_raiser, .. } = &*self.parts;
+            let is_founding = applied.is_unstarted_founder(&config.identity.origin, config.member.id);
             loop {
                 // Only a linearizable read shows whether the member is already published.
                 if router.confirm().await.is_ok() {
@@ -125,7 +126,9 @@ impl Store {
             if self.home().standing().is_alone {
                 // So that a single member's first request finds every feature. The background task reports a
                 // failure, and retries.
-                let _ = self.parts.version_raiser.try_raise().await;
+                let _ = version_raiser.try_raise(true).await;
+            } else if is_founding {
+                version_raiser.until_first_raise().await;
             }
             while !self.is_learner() && !self.votes() {
                 tokio::time::sleep(JOIN_RETRY).await;
@@ -143,7 +146,8 @@ impl Store {
         });
     }
 
-    /// Whether this member founded its cluster alone, and no other member has ever been added.
+    /// Whether this member founded its cluster alone, was never forced to stay so, and no other member has
+    /// ever been added.
     #[must_use]
     pub fn was_always_alone(&self) -> bool {
         let (origin, applied) = (&self.parts.config.identity.origin, &self.parts.applied);
@@ -151,6 +155,14 @@ impl Store {
             && origin.members.len() == 1
             && applied.member_ids().len() <= 1
             && applied.removed_members().is_empty()
+            && applied.fork_digest() == 0
+            && !self.parts.config.forces_new_cluster
+    }
+
+    /// Whether the cluster began with a restore or an import.
+    #[must_use]
+    pub fn was_imported(&self) -> bool {
+        self.parts.applied.was_imported()
     }
 
     /// Whether the cluster knows this member's name, client URLs and store.

@@ -35,7 +35,7 @@ use crate::transfer::{ImageSource, mark_corrupt};
 use crate::transport::{Links, Relays};
 use crate::types::auth::Caller;
 use crate::types::policy::{Client, Method};
-use crate::types::{Boxed, Counters, Error, HOME, Result, Spawner, Spawners, boxed, build_of, spawn};
+use crate::types::{Boxed, Counters, Error, HOME, Result, Spawner, Spawners, boxed, spawn};
 use crate::watch::{SourceState, Sources};
 
 impl Store {
@@ -173,7 +173,7 @@ impl Base {
     fn restore(opened: Opened, config: StoreConfig, spawners: Vec<Spawner>) -> Result<(Base, StateWriter)> {
         let mut stored = StoredState::open(opened.state.as_deref())?;
         let (config, engine) = (Arc::new(config), Arc::new(opened.engine));
-        let versions = Arc::new(Versions::open(&**engine.disk(), build_of(&config.dialer))?);
+        let versions = Arc::new(Versions::open(&**engine.disk(), config.dialer.build())?);
         stored.home.own_set = stored_set(&config.identity, &**engine.disk())?;
         let met = Arc::new(Met::load(Arc::clone(engine.disk()))?);
         let files =
@@ -189,6 +189,7 @@ impl Base {
         compression.set_cluster_version(stored.home.cluster_version);
         compression.set_dictionaries(&stored.home.dictionaries, &engine)?;
         let tail = Arc::new(Tail::new(stored.home.revision));
+        let awaits_bump = !config.identity.bump_above.is_empty() && stored.home.members.is_empty();
         let state = StateWriter::new(stored.home, config.member.id, config.identity.origin.members.clone());
         let applied = Arc::clone(state.reader());
         let usage = Arc::new(Usage::default());
@@ -211,7 +212,7 @@ impl Base {
             flushes: Arc::new(Flushes::new(flushed(HOME))),
             proposals: Arc::new(Proposals::new(counters.clone())),
             leadership: Arc::default(),
-            availability: Arc::default(),
+            availability: Arc::new(Availability::new(awaits_bump)),
             holds: Arc::default(),
             corrupt: Arc::default(),
             met,

@@ -1,7 +1,6 @@
 //! Builds or repairs a store from another store's data. This layer serves no client requests.
 //!
 //! * `loader` bulk loads an engine for the other modules.
-//! * `bump` chooses the first revision of a new cluster.
 //! * `import` builds a store from another store's history.
 //! * `archive` reads a backup for a restore.
 //! * [`format1`] converts the first release's data directories.
@@ -11,7 +10,6 @@
 //! * `salvage` builds a new store from the intact parts of a corrupt one.
 
 mod archive;
-mod bump;
 mod digest;
 pub mod format1;
 mod import;
@@ -23,9 +21,8 @@ mod salvage;
 pub use archive::{
     Archive, Clocks, Deletion, RecoverOptions, Recovered, Recovery, RevisionAt, Survivors, partial_set,
 };
-pub use bump::Bump;
 pub(crate) use digest::digest;
-pub use import::{Asker, Import, ImportTail, ImportedChange, LoggedRequest, Unstarted};
+pub use import::{Asker, FinishOptions, Import, ImportTail, ImportedChange, LoggedRequest, Unstarted};
 pub(crate) use install::{ImageSource, Piece, Want, fetch, give_up, release_promises};
 pub use install::{
     PeerSurvey, Rebuild, RebuildPort, StoppedMember, cancel_rebuild, diverged_store, has_complete_copy,

@@ -275,7 +275,14 @@ async fn a_restore_compresses_alike_on_every_founder() {
         let archive =
             Archive::open(Arc::new(cluster.disks[0].crash(1)), small()).unwrap().compressing(options);
         let disk = MemoryDisk::new();
-        archive.restore(revision, (Arc::new(disk.clone()), small(), config().identity), &mut || ()).unwrap();
+        archive
+            .restore(
+                revision,
+                Default::default(),
+                (Arc::new(disk.clone()), small(), config().identity),
+                &mut || (),
+            )
+            .unwrap();
         (Identity::load(&disk).unwrap().unwrap(), disk)
     };
     let ((first, disk), (second, _), (plain, _)) =
@@ -331,7 +338,12 @@ async fn only_a_user_that_may_read_a_whole_prefix_uses_or_trains_its_dictionary(
             Archive::open(Arc::new(cluster.disks[0].crash(0)), small()).unwrap().compressing(options());
         let disk = MemoryDisk::new();
         archive
-            .restore(archive.revision(), (Arc::new(disk.clone()), small(), config().identity), &mut || ())
+            .restore(
+                archive.revision(),
+                Default::default(),
+                (Arc::new(disk.clone()), small(), config().identity),
+                &mut || (),
+            )
             .unwrap();
         let restored = Server::open_with(
             &disk,

@@ -20,7 +20,7 @@ fn replayed_values_are_readable_in_every_stored_form() {
     for (key, value) in &values {
         assert_eq!(tail.apply(&Asker::default(), LoggedRequest::Put(put(key, value))), Ok(true));
     }
-    let revision = tail.finish().unwrap();
+    let revision = tail.finish(Default::default()).unwrap();
     let found = Archive::open(disk, small()).unwrap().keys(&KeyRange::all(), revision, 9).unwrap();
     assert!(found.iter().map(|pair| &pair.value).eq(values.iter().map(|(_, value)| value)));
 }

@@ -24,7 +24,8 @@ pub(crate) async fn recover(
     let (old, new) = (crash(&members[0]).1, MemoryDisk::new());
     new.set_room(room);
     let survivors = Survivors::open(members.iter().map(crash).collect(), &small())?;
-    let member = survivors.recover(&*old, (Arc::new(new.clone()), small()), bump, 99, &mut || ())?.member;
+    let how = raft::RecoverOptions { bump: Some(bump), seed: 99, ..Default::default() };
+    let member = survivors.recover(&*old, (Arc::new(new.clone()), small()), how, &mut || ())?.member;
     let config = StoreConfig { member, identity: Identity::load(&new)?.expect("written"), ..config() };
     let server = Server::begin_on(&new.crash(1), small(), config, Vec::new()).await;
     server.store.joined().await?;

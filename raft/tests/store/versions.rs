@@ -223,14 +223,16 @@ async fn a_raised_directory_is_rejected_below_its_version_and_restores_to_versio
     server.kill().await;
     let disk = disk.crash(1);
     let error = rejection(&disk).await;
-    assert!(error.contains("(IDENTITY) has format version 9, above --max-cluster-version=2"), "{error}");
+    assert!(error.contains("(IDENTITY) has format version 10, above --max-cluster-version=2"), "{error}");
 
     let server = Server::open(&disk).await;
     server.store.flush().await.unwrap();
     server.kill().await;
     let archive = Archive::open(Arc::new(disk), small()).unwrap();
     let restored = MemoryDisk::new();
-    archive.restore(2, (Arc::new(restored.clone()), small(), config().identity), &mut || ()).unwrap();
+    archive
+        .restore(2, Default::default(), (Arc::new(restored.clone()), small(), config().identity), &mut || ())
+        .unwrap();
     let server = Server::open_with(&restored, small(), held()).await;
     assert_eq!((server.store.cluster_version(), marked(&restored)), (V2, V2));
     assert!(server.get("k", 0).await.is_some());

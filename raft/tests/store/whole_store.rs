@@ -395,15 +395,16 @@ type Target = (Arc<dyn Disk>, Options, Identity);
 async fn restore_recovery_and_salvage_take_few_reads_and_write_the_same_store() {
     let restore = |source, target: Target| {
         let archive = Archive::open(source, options()).unwrap();
-        archive.restore(archive.revision(), target, &mut || ()).unwrap();
+        archive.restore(archive.revision(), Default::default(), target, &mut || ()).unwrap();
     };
     let recover = |source: Arc<dyn Disk>, (disk, options, _): Target| {
         let survivors = Survivors::open(vec![("m".to_owned(), Arc::clone(&source))], &options).unwrap();
-        survivors.recover(&*source, (disk, options), 1000, 1, &mut || ()).unwrap();
+        let how = raft::RecoverOptions { bump: Some(1000), seed: 1, ..Default::default() };
+        survivors.recover(&*source, (disk, options), how, &mut || ()).unwrap();
     };
     let salvage = |source, target: Target| {
         let salvage = Salvage::read_newest(&source).unwrap();
-        salvage.write(target, CompressionOptions::default(), 0, 0, &mut |_| ()).unwrap();
+        salvage.write(target, CompressionOptions::default(), 0, Default::default(), &mut |_| ()).unwrap();
     };
     for shape in [LARGE, SMALL] {
         let mut cluster = aged(Cluster::new(1), shape).await;
@@ -450,7 +451,7 @@ async fn a_new_store_is_written_once_and_verified_with_one_read() {
     let mut options = options();
     (options.log.segment_bytes, options.log.reserve_bytes) = (64 << 20, 0);
     let target: Target = (Arc::new(disk.clone()), options.clone(), config().identity);
-    archive.restore(archive.revision(), target, &mut || ()).unwrap();
+    archive.restore(archive.revision(), Default::default(), target, &mut || ()).unwrap();
     let once = LARGE.bytes()..LARGE.bytes() * 13 / 10;
     let written = disk.written_bytes.load(Ordering::Relaxed);
     assert!(once.contains(&written), "{written} bytes were written");

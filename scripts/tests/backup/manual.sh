@@ -70,7 +70,7 @@ for _ in 1 2; do
   accident
   rm -r m?.old
   before=$(revision)
-  examples backup.md 'Restore a cluster' 'Encrypt backups' 's/--bump-to-time [^ ]*//'
+  examples backup.md 'Restore a cluster' 'Encrypt backups' 's/ --at [$]2/& --bump-revision 0/'
   expect_colour green
   [ "$(revision)" -lt "$before" ] || fail "the revision has not gone back"
 done

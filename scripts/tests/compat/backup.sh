@@ -44,7 +44,7 @@ serve $((port + 2)) "$PEERS/bin/etcd" --data-dir "$work/etcd"
 
 etcdctl_at $((port + 2)) snapshot save "$work/back.db" >/dev/null
 start=$(date +%s%N)
-"$BIN/keelson" import --from "$work/back.db" --data-dir "$work/imported" --initial-cluster "default=http://127.0.0.1:$((port + 5))" \
+"$BIN/keelson" import --from "$work/back.db" --bump-revision 0 --data-dir "$work/imported" --initial-cluster "default=http://127.0.0.1:$((port + 5))" \
   --initial-advertise-peer-urls "http://127.0.0.1:$((port + 5))"
 echo "imported in $((($(date +%s%N) - start) / 1000000)) ms"
 "$BIN/keelson" check "$work/imported" 2>/dev/null | tail -1

@@ -93,8 +93,10 @@ for n in 1 2 3 4 5 6; do
 done
 start_all
 
+bumped=$(header 1 Revision)
+[ "$bumped" -gt $((revision + 1000000000)) ] || finding "revision $revision was bumped to $bumped"
 for n in 1 2 3 4 5 6; do
-  [ "$(header $n Revision)" = $((revision + 1000000000)) ] || finding "member $n is at revision $(header $n Revision)"
+  [ "$(header $n Revision)" = "$bumped" ] || finding "member $n is at revision $(header $n Revision)"
 done
 [ "$(header 1 ClusterID)" != "$old_id" ] || finding "the cluster has its old ID"
 [[ $(store root 1 get none --rev "$revision" 2>&1) == *compacted* ]] || finding "revision $revision is not compacted"

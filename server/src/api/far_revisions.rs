@@ -40,7 +40,7 @@ impl Context {
                 revision = self.store.revision(),
                 "a client has requested a revision far beyond this member's, and its watches get no events. Unless this member \
                  lags, the cluster was restored, or a recovery undone, to below a revision that clients had seen. Restart all \
-                 clients, including kube-apiserver and the controllers, or restore again with --bump-to-time"
+                 clients, including kube-apiserver and the controllers, or restore again without --bump-revision"
             );
         }
     }

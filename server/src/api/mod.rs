@@ -79,7 +79,7 @@ pub(crate) use hash::Hasher;
 pub(crate) use nested::NestedTxn;
 pub(crate) use read_ahead::Workers;
 pub(crate) use readers::Readers;
-pub(crate) use snapshot::StoredLease;
+pub(crate) use snapshot::{POLICIES_KEY, StoredLease};
 pub(crate) use translate::{delete_range, pair, put, txn};
 
 /// Number of bytes by which a gRPC message may exceed `--max-request-bytes`.

@@ -1,7 +1,6 @@
 //! Prints the report of `keelson backup --from-data-dir`, which names the data that the backup lacks.
 
 use raft::Recovered;
-use server::backup::OFFLINE_BUMP;
 use server::space::readable;
 
 /// The report of an offline backup, one line for each finding.
@@ -47,8 +46,5 @@ pub(super) fn report(recovered: &Recovered) -> String {
     if *revoked_keys > 0 {
         lines.push(format!("left out: {revoked_keys} keys whose leases had ended"));
     }
-    lines.push(format!(
-        "other members may have issued revisions above {highest}, so a restore bumps the revision by {OFFLINE_BUMP} and marks it compacted\n"
-    ));
-    lines.join("\n")
+    lines.join("\n") + "\n"
 }

@@ -3,64 +3,53 @@
 
 use clap::ArgAction;
 use jiff::Timestamp;
-use raft::Bump;
-use server::backup::{At, OFFLINE_BUMP};
+use raft::{Bump, FormatVersion};
+use server::backup::At;
 use server::serve::Settings;
 
 use super::Failure;
 
-/// A `--bump-to-time` is rejected if it is more than this ahead of the clock, and gets a warning if it is that far behind.
-const TIME_SKEW_MS: u64 = 600_000;
+/// A `--bump-to-time` may be this far ahead of the clock, for the skew between hosts.
+const AHEAD_MAX_MS: u64 = 5_000;
+/// A `--bump-to-time` gets a warning if it is more than this behind the clock.
+const BEHIND_MAX_MS: u64 = 600_000;
 /// Maximum value of `--bump-revision`: about 30 years at a million writes per second.
 const BUMP_MAX: u64 = 1_000_000_000_000_000;
 
 /// How far the revision of the new store is raised.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct BumpFlags {
-    /// Add N to the revision, so that clients never see it decrease. Use the same N on every member. Requires
-    /// --mark-compacted
+    /// Add exactly N to the revision, instead of the default bump. Use the same N on every member. 0 keeps the
+    /// revision, the history and the sessions, so clients that saw later revisions can miss events
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=BUMP_MAX))]
     bump_revision: Option<u64>,
-    /// Mark the bumped revision as compacted, so that older watches are canceled and clients list again.
-    /// Requires --bump-revision
+    /// As in etcdutl. Every bump implies it
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     mark_compacted: Option<bool>,
 }
 
 impl BumpFlags {
-    /// The validated revision bump; `None` if neither flag is given.
-    pub(super) fn given(&self) -> Result<Option<u64>, Failure> {
-        (self.bump_revision.is_some() || self.mark_compacted.is_some()).then(|| self.amount()).transpose()
-    }
-
-    /// As [`BumpFlags::given`], for a command that has a default bump, and so implies `--mark-compacted`.
-    pub(super) fn given_or_implied(&self) -> Result<Option<u64>, Failure> {
-        let amount = self.bump_revision.unwrap_or(OFFLINE_BUMP);
-        BumpFlags { bump_revision: Some(amount), mark_compacted: self.mark_compacted.or(Some(amount > 0)) }
-            .amount()?;
-        Ok(self.bump_revision)
-    }
-
-    /// The number to add to the revision; 0 if no bump is requested.
+    /// The number to add to the revision; `None` for the default.
     ///
     /// # Errors
-    /// If one flag is set without the other, which etcdutl rejects too.
-    pub(super) fn amount(&self) -> Result<u64, Failure> {
-        let amount = self.bump_revision.unwrap_or(0);
-        if (amount > 0) == self.mark_compacted.unwrap_or(false) {
-            return Ok(amount);
+    /// If the flags contradict each other.
+    pub(super) fn given(&self) -> Result<Option<u64>, Failure> {
+        if self.mark_compacted == Some(self.bump_revision == Some(0)) {
+            return Err(Failure::usage(
+                "a bump always compacts, and only --bump-revision 0 keeps the history; remove --mark-compacted",
+            ));
         }
-        let reason = "--mark-compacted and a --bump-revision above 0 must be given together";
-        Err(Failure { code: 2, ..Failure::failed(&reason) })
+        Ok(self.bump_revision)
     }
 }
 
-/// The flag that takes the revision of a new store from the time.
+/// The bump of a store that a cluster's members each write for themselves.
 #[derive(Debug, Clone, clap::Args)]
-pub(super) struct BumpTimeFlag {
-    /// Raise the revision to the one that `keelson recover` would choose at TIME, and mark it as compacted. That
-    /// exceeds the revisions of earlier recoveries and restores. Pass the current time, and the same on every member; a single
-    /// member can pass `now`
+pub(super) struct ClusterBumpFlags {
+    #[command(flatten)]
+    amount: BumpFlags,
+    /// The current time, for a --max-cluster-version below 10, at which the first leader cannot choose the
+    /// revision. Pass the same on every member; a single member needs none
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "bump_revision")]
     bump_to_time: Option<BumpTime>,
 }
@@ -82,70 +71,77 @@ fn parse_time(text: &str) -> Result<BumpTime, String> {
     }
 }
 
-impl BumpTimeFlag {
-    /// Returns the validated time for the member of `settings`, in Unix milliseconds, and the flags that remain
-    /// to be read: the time implies `--mark-compacted`.
-    pub(super) fn given(
-        &self,
-        flags: &BumpFlags,
-        settings: &Settings,
-    ) -> Result<(Option<u64>, BumpFlags), Failure> {
-        let Some(time) = self.bump_to_time else { return Ok((None, flags.clone())) };
-        if flags.mark_compacted == Some(false) {
-            return Err(Failure::usage("--bump-to-time always compacts; remove --mark-compacted=false"));
+impl ClusterBumpFlags {
+    /// Whether any of the flags asks for a bump.
+    pub(super) fn is_given(&self) -> bool {
+        self.amount.bump_revision.is_some()
+            || self.amount.mark_compacted == Some(true)
+            || self.bump_to_time.is_some()
+    }
+
+    /// The bump for the member of `settings`.
+    ///
+    /// # Errors
+    /// If the flags contradict each other, or would give the members different or too low revisions.
+    pub(super) fn bump(&self, settings: &Settings) -> Result<Bump, Failure> {
+        if let Some(amount) = self.amount.given()? {
+            return Ok(Bump::By(amount));
+        }
+        let max_version = settings.dialer.build().max_version();
+        if max_version >= FormatVersion::V10 {
+            return Ok(Bump::AtStart(None));
         }
         let now_ms = (settings.wall_clock)();
-        let time_ms = match time {
-            BumpTime::Now if settings.bootstrap.as_ref().is_ok_and(|origin| origin.members.len() > 1) => {
+        let time_ms = match self.bump_to_time {
+            Some(BumpTime::At(time_ms)) => time_ms,
+            _ if settings.bootstrap.as_ref().is_ok_and(|origin| origin.members.len() > 1) => {
                 return Err(Failure::usage(&format!(
-                    "the members of a cluster need the same revision, so give all of them --bump-to-time {} instead of `now`",
+                    "with --max-cluster-version={max_version}, the members cannot agree on a new revision by themselves; remove that \
+                     flag, or give all of them --bump-to-time {}",
                     text(now_ms)
                 )));
             }
-            BumpTime::Now => now_ms,
-            BumpTime::At(time_ms) => time_ms,
+            _ => now_ms,
         };
+        let (time, now) = (text(time_ms), text(now_ms));
         if !Bump::TIMES_MS.contains(&time_ms) {
             return Err(Failure::usage(&format!(
-                "--bump-to-time needs the current time, between 2025 and mid-2053, and not {}; correct it or this host's clock",
-                text(time_ms)
+                "--bump-to-time needs the current time, between 2025 and mid-2053, and not {time}; correct it or this host's clock"
             )));
         }
-        let (time, now) = (text(time_ms), text(now_ms));
-        if time_ms > now_ms + TIME_SKEW_MS {
+        if time_ms > now_ms + AHEAD_MAX_MS {
             return Err(Failure::usage(&format!(
                 "--bump-to-time is {time}, but this host's clock shows {now}. A later restore would get a lower revision; pass the \
                  current time, or correct the clock"
             )));
         }
-        if time_ms + TIME_SKEW_MS < now_ms {
+        if time_ms + BEHIND_MAX_MS < now_ms {
             super::output::warn(&format!(
                 "--bump-to-time is {time}, but this host's clock shows {now}. If the old cluster still ran at {time}, a resumed \
                  watch can skip events; then repeat this for every member with the current time"
             ));
         }
-        Ok((Some(time_ms), BumpFlags { bump_revision: None, mark_compacted: None }))
+        Ok(Bump::ToTime(time_ms))
     }
 }
 
-/// The flag that gives another member the same bump, followed by a space; empty without a time.
-pub(super) fn time_flag(time_ms: Option<u64>) -> String {
-    time_ms.map(|ms| format!("--bump-to-time {} ", text(ms))).unwrap_or_default()
+/// The flag that gives another member the same bump, followed by a space; empty if it needs none.
+pub(super) fn flag(bump: Bump) -> String {
+    match bump {
+        Bump::AtStart(_) => String::new(),
+        Bump::By(amount) => format!("--bump-revision {amount} "),
+        Bump::ToTime(time_ms) => format!("--bump-to-time {} ", text(time_ms)),
+    }
+}
+
+/// A line that announces a bump at the first start; empty for any other.
+pub(super) fn announcement(bump: Bump) -> &'static str {
+    match bump {
+        Bump::AtStart(_) => "the cluster raises its revision when it starts, so that clients list again\n",
+        Bump::By(_) | Bump::ToTime(_) => "",
+    }
 }
 
 fn text(time_ms: u64) -> Timestamp {
     Timestamp::from_millisecond(time_ms.cast_signed()).unwrap_or(Timestamp::MAX)
-}
-
-/// Warns if a new store begins below the revision `seen`, which `source` records. Its data ends at `unbumped`,
-/// and was bumped to `revision`. The bump itself cannot depend on `seen`, since all members need the same.
-pub(super) fn warn_if_below(seen: i64, source: &str, (unbumped, revision): (i64, i64)) {
-    if revision < seen {
-        let bump = seen.abs_diff(unbumped).saturating_add(OFFLINE_BUMP);
-        super::output::warn(&format!(
-            "the new store is at revision {revision}, but {source} revision {seen}, so a watch that resumes can skip events. Restart \
-             all clients, or repeat this for every member with --bump-to-time and the current time. If that is too low as well, pass \
-             --bump-revision {bump} --mark-compacted"
-        ));
-    }
 }

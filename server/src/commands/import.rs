@@ -9,7 +9,7 @@ use server::import::{ImportOptions, Imported};
 use server::serve::Settings;
 
 use super::Failure;
-use super::bump::{BumpFlags, BumpTimeFlag};
+use super::bump::ClusterBumpFlags;
 use super::flags::parse_own;
 use super::progress::{Progress, Unit};
 
@@ -21,7 +21,10 @@ All other flags are server flags; start the member with the same ones afterwards
   keelson --data-dir /var/lib/keelson
 
 For a multi-member cluster, import the same FILE, or a copy of the same DIR, on every member, each with its own --name,
---initial-cluster and --initial-advertise-peer-urls.";
+--initial-cluster and --initial-advertise-peer-urls.
+
+From a DIR, the cluster continues etcd's revisions. From a FILE, it starts above all earlier revisions, so clients list again, and
+their sessions end. --bump-revision 0 prevents that, as the target of a mirror requires.";
 
 /// Create a data directory from an etcd snapshot or data directory, including revisions, history, leases,
 /// users and roles
@@ -41,32 +44,30 @@ struct Flags {
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     skip_hash_check: Option<bool>,
     #[command(flatten)]
-    bump: BumpFlags,
-    #[command(flatten)]
-    bump_time: BumpTimeFlag,
+    bump: ClusterBumpFlags,
 }
 
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
-    let (Flags { from, skip_hash_check, bump, bump_time }, others) = parse_own(words)?;
-    let mut options = ImportOptions::default();
-    options.skips_hash_check = skip_hash_check.unwrap_or(false);
+    let (Flags { from, skip_hash_check, bump }, others) = parse_own(words)?;
     let config = match super::target::load(&others)? {
         Invocation::Serve(config) => config,
         Invocation::Version(text) | Invocation::Help(text) => return Ok(text),
     };
-    options.wal_dir.clone_from(&config.etcd_wal_dir);
     let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
-    let (time_ms, bump) = bump_time.given(&bump, &settings)?;
-    (options.bump_time_ms, options.revision_bump) = (time_ms, bump.amount()?);
+    // A stopped member's directory has all that its clients saw.
+    let bump = if from.is_dir() && !bump.is_given() { raft::Bump::By(0) } else { bump.bump(&settings)? };
+    let (skips_hash_check, wal_dir) = (skip_hash_check.unwrap_or(false), config.etcd_wal_dir.clone());
+    let options = ImportOptions { skips_hash_check, bump, wal_dir };
     let mut progress = Progress::new();
     let mut told = |changes: u64| progress.tell("writing changes", changes, Unit::Count(0));
-    let imported = server::import::run_with(&from, &settings, options, &mut told);
+    let imported = server::import::run(&from, &settings, options, &mut told);
     drop(progress);
     let Imported { changes, entries, leases, revision } =
         imported.map_err(|error| Failure::failed(&error))?;
     let log = if entries > 0 { format!(", {entries} WAL entries") } else { String::new() };
     let directory = settings.data_dir.display();
     Ok(format!(
-        "imported {changes} changes{log} and {leases} leases up to revision {revision} into {directory}\n"
+        "imported {changes} changes{log} and {leases} leases up to revision {revision} into {directory}\n{}",
+        super::bump::announcement(bump)
     ))
 }

@@ -21,7 +21,7 @@ use super::waiting::{asked, stop_signal};
 
 /// The help text after the flags.
 const HOW: &str = "\
-Start the target from a snapshot of the source. For a Keelson target, use `keelson import` in place of etcdutl.
+Start the target from a snapshot of the source. For a Keelson target, use `keelson import --bump-revision 0` in place of etcdutl.
 
   etcdctl --endpoints http://10.0.0.1:2379 snapshot save copy.db
   etcdutl snapshot restore copy.db --data-dir /var/lib/etcd

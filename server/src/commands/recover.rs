@@ -63,7 +63,7 @@ struct Flags {
 /// Runs the subcommand, and returns its report.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let (Flags { data_dir, bump, rehearse_into, undo, force }, mut others) = parse_own(words)?;
-    let bump = bump.given_or_implied()?;
+    let bump = bump.given()?;
     others.extend(data_dir.iter().take(1).flat_map(|path| [OsString::from("--data-dir"), path.into()]));
     // The server rejects a setting that is both a flag and a variable.
     let variables = std::env::vars_os()
@@ -84,7 +84,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         Some(target) => {
             server::recover::rehearse(survivor, other_sets, target, &settings, bump, &mut written)
         }
-        None => block_on(server::recover::run_with(survivor, other_sets, &settings, bump, &mut written))?,
+        None => block_on(server::recover::run(survivor, other_sets, &settings, bump, &mut written))?,
     };
     drop(progress);
     let report = done.map_err(|error| Failure::failed(&error))?;
@@ -125,11 +125,10 @@ fn recovered_text(report: &Report) -> String {
 
 Next steps:
   1. Keep the old members stopped: disable their services and backup jobs. Recover no other member.
-  2. Stop every client that uses locks or elections. A lost write may have taken or released one, so it could have two holders.
-  3. Start this member with its usual flags, and then restart those clients.
-  4. Add new members, one at a time, with `etcdctl member add`. Give an old member --initial-cluster-state=existing before you
+  2. Start this member with its usual flags.
+  3. Add new members, one at a time, with `etcdctl member add`. Give an old member --initial-cluster-state=existing before you
      empty its directory, or it can found an empty cluster. Then take a backup.
-  5. Once you have checked the data, delete {}. It holds the old store, to which --undo goes back,
+  4. Once you have checked the data, delete {}. It holds the old store, to which --undo goes back,
      and whose history `keelson backup --from-data-dir` can save for a restore.
 ",
         report.member,

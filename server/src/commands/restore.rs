@@ -5,7 +5,6 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use raft::Bump;
 use server::backup::undo::Selection;
 use server::backup::{self, At, Catalogue, Restored};
 use server::client::Client;
@@ -13,7 +12,7 @@ use server::config::Invocation;
 use server::serve::Settings;
 
 use super::Failure;
-use super::bump::{BumpFlags, BumpTimeFlag};
+use super::bump::ClusterBumpFlags;
 use super::flags::{StoreFlags, parse_own};
 use super::identity::IdentityFlags;
 use super::moment::Moment;
@@ -26,15 +25,13 @@ const HOW: &str = "\
 Without a selection, all other flags are server flags; start the member with the same ones afterwards.
 
   keelson backup --to /backups/main --list
-  keelson restore --from /backups/main --at 2026-12-20T09:30:00Z --bump-to-time now --data-dir /var/lib/keelson
+  keelson restore --from /backups/main --at 2026-12-20T09:30:00Z --data-dir /var/lib/keelson
   keelson --data-dir /var/lib/keelson
 
 To restore a multi-member cluster, restore every member from the same backups with the --at that the first restore prints, each
-with its own --name, --initial-cluster and --initial-advertise-peer-urls. Restart clients that have seen later revisions, or use
---bump-to-time to make them list again.
+with its own --name, --initial-cluster and --initial-advertise-peer-urls. The new cluster starts above all
+earlier revisions, so clients list again, and their sessions end.
 With --replication-factor, each member gets only the keys of its replica set, and no history.
-
-A backup made with --from-data-dir implies --bump-revision 1000000000 --mark-compacted; --bump-revision 0 turns that off.
 
 With a selection (--namespace, --prefix, --exact-key), keys are restored into the running cluster at --endpoints, from its own
 history or --from backups. Keys that exist are reverted only with --at. Keys that are modified concurrently are skipped.
@@ -51,7 +48,7 @@ history or --from backups. Keys that exist are reverted only with --at. Keys tha
     bin_name = "keelson restore",
     override_usage = "keelson restore --from DIR [--at REVISION|TIME] --data-dir NEW_DIR [server flags]\n       \
                       keelson restore [--from DIR] [--at REVISION|TIME | --before-delete] --namespace NAME|--prefix KEY|--exact-key KEY --endpoints URLS",
-    mut_group("selection", |group| group.conflicts_with_all(["BumpFlags", "BumpTimeFlag"])),
+    mut_group("selection", |group| group.conflicts_with_all(["bump_revision", "mark_compacted", "bump_to_time"])),
     after_help = HOW
 )]
 struct Flags {
@@ -64,9 +61,7 @@ struct Flags {
     #[arg(long, value_name = "REVISION|TIME", value_parser = super::moment::parse)]
     at: Option<Moment>,
     #[command(flatten)]
-    bump: BumpFlags,
-    #[command(flatten)]
-    bump_time: BumpTimeFlag,
+    bump: ClusterBumpFlags,
     #[command(flatten)]
     keys: SelectionFlags,
     #[command(flatten)]
@@ -101,24 +96,19 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         Invocation::Version(text) | Invocation::Help(text) => return Ok(text),
     };
     let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
-    let (time_ms, bump) = flags.bump_time.given(&flags.bump, &settings)?;
-    let bump = time_ms.map(Bump::ToTime).or(bump.given()?.map(Bump::By));
+    let bump = flags.bump.bump(&settings)?;
     let mut progress = Progress::new();
     let mut told = |changes: u64| progress.tell("writing changes", changes, Unit::Count(0));
     let catalogue = open(&flags, from)?;
-    let restored =
-        backup::restore_member_with(&catalogue, flags.at.unwrap_or_default().at, bump, &settings, &mut told);
+    let restored = backup::restore(&catalogue, flags.at.unwrap_or_default().at, bump, &settings, &mut told);
     drop(progress);
-    let (Restored { revision, changes, from }, point) = restored.map_err(|error| Failure::failed(&error))?;
-    let seen = catalogue.backups().iter().map(|backup| backup.revision).fold(0, i64::max);
-    let unbumped =
-        point.split('@').next().and_then(|it| it.parse().ok()).expect("a point starts with a revision");
-    super::bump::warn_if_below(seen, "the backups reach", (unbumped, revision));
+    let Restored { revision, changes, from, point } = restored.map_err(|error| Failure::failed(&error))?;
     let directory = settings.data_dir.display();
     Ok(format!(
         "restored {changes} changes up to revision {revision} into {directory}, from the backup of {from}\n\
-         restore any other members of this cluster with {}--at {point}\n",
-        super::bump::time_flag(time_ms)
+         {}restore any other members of this cluster with {}--at {point}\n",
+        super::bump::announcement(bump),
+        super::bump::flag(bump)
     ))
 }
 

@@ -130,17 +130,19 @@ async fn serve(
         }
         let routes = switch::router(member.store(), &*disk);
         member = member.with_peer_routes(routes);
+        let mut checked = Ok(());
         if let Some(auto_join) = auto_join {
             spawn(promote_self(member.store().clone()));
             let routes = Admission::router(member.store(), &settings, auto_join);
             member = member.with_peer_routes(routes);
         } else {
-            first_start::warn_if_alone(&settings, member.store());
+            checked = first_start::check_alone(&settings, member.store());
         }
         if !status_urls.is_empty() {
             member = member.with_status_page(&settings);
         }
-        serve_all(member, &settings, threads, (listeners, probes), progress)
+        let serving = serve_all(member, &settings, threads, (listeners, probes), progress);
+        async { checked.map(|()| serving)?.await }
     })
     .await
 }

@@ -170,6 +170,12 @@ impl Settings {
             .map_err(|error| ServeError::Config(format!("--replication-factor: {error}")))
     }
 
+    /// How to complete a store that this member is to start on.
+    pub(crate) fn finish_options(&self, bump: raft::Bump) -> raft::FinishOptions {
+        let max_version = self.dialer.build().max_version();
+        raft::FinishOptions { bump, max_version, source_cluster_id: 0, drops_unusable_pins: true }
+    }
+
     /// As [`Settings::new_identity`], for data that can be imported only into a single replica set.
     ///
     /// # Errors

@@ -54,9 +54,7 @@ pub use keys::{Identities, Recipients};
 pub use location::holds_backups;
 pub use meter::Progress;
 pub use offline::DataDirs;
-pub use restore::{
-    At, OFFLINE_BUMP, Restored, restore, restore_bumped, restore_from, restore_member, restore_member_with,
-};
+pub use restore::{At, Restored, restore};
 pub use s3::release_locks;
 pub use save::{SaveOptions, Saved, save, save_cluster};
 pub use undo::ExpiredKeys;

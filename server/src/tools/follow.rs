@@ -38,7 +38,7 @@ pub enum FollowError {
     #[error(
         "history up to revision {0} was compacted before it was read; compact the source less often \
          (kube-apiserver: --etcd-compaction-interval, etcd: --auto-compaction-retention) and retry. A \
-         recovery, or a restore with --bump-revision, also compacts the source, and starts a new history"
+         recovery or a restore also compacts the source, and starts a new history"
     )]
     Compacted(i64),
 }

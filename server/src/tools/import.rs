@@ -2,8 +2,8 @@
 //!
 //! The source is a file from `etcdctl snapshot save`, of etcd or Keelson, or the data directory of a stopped
 //! etcd. The import preserves keys with their revisions, versions and uncompacted history, leases with their
-//! remaining TTLs, users and roles. The next write gets the next revision, so watches can resume and clients'
-//! caches stay valid. Membership comes from the flags: each member of a new cluster imports the same source.
+//! remaining TTLs, users, roles and Keelson's policies. Without a bump the next write gets the next revision, so
+//! watches can resume and clients' caches stay valid. Membership comes from the flags: each member of a new cluster imports the same source.
 //!
 //! READING ORDER
 //! 1. `source` opens the source, `compressed` unpacks zip and gzip files, and `database` reads the bbolt
@@ -90,14 +90,11 @@ pub struct Imported {
 
 /// Options of an import, as those of `etcdutl snapshot restore`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct ImportOptions {
     /// Accept a snapshot without a checksum, such as a copy of `member/snap/db`, or with a wrong one.
     pub skips_hash_check: bool,
-    /// Raise the revision by this much and compact to it; 0 keeps revision and history.
-    pub revision_bump: u64,
-    /// Instead of `revision_bump`, [bump to](Bump::ToTime) this time, in Unix milliseconds.
-    pub bump_time_ms: Option<u64>,
+    /// How far the revision is raised.
+    pub bump: Bump,
     /// Where etcd kept its WAL, if not in the data directory that is imported.
     pub wal_dir: Option<PathBuf>,
 }
@@ -110,20 +107,12 @@ pub fn store_dir(data_dir: &Path) -> PathBuf {
     if has_store(&imported) && !has_store(data_dir) { imported } else { data_dir.to_owned() }
 }
 
-/// Creates the data directory of `settings` from `source`. `told` periodically receives the number of changes
-/// imported.
+/// Creates the data directory of `settings` from `source`. `progress` periodically receives the number of
+/// changes imported.
 ///
 /// # Errors
 /// [`ImportError`]. A directory that already has a store is rejected.
-pub fn run(source: &Path, settings: &Settings, told: &mut dyn FnMut(u64)) -> Result<Imported, ImportError> {
-    run_with(source, settings, ImportOptions::default(), told)
-}
-
-/// Imports `source` like [`run`], with explicit `options`.
-///
-/// # Errors
-/// As [`run`].
-pub fn run_with(
+pub fn run(
     source: &Path,
     settings: &Settings,
     options: ImportOptions,
@@ -188,8 +177,7 @@ fn write(
     options: ImportOptions,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Imported, ImportError> {
-    let bump = options.bump_time_ms.map_or(Bump::By(options.revision_bump), Bump::ToTime);
-    let filled = fill(source, Arc::clone(&disk), identity, settings, bump, progress);
+    let filled = fill(source, Arc::clone(&disk), identity, settings, options.bump, progress);
     let filled = filled.and_then(|imported| {
         finish_new(&disk).map_err(|error| error.to_string())?;
         Ok(imported)
@@ -213,19 +201,15 @@ fn fill(
     told: &mut dyn FnMut(u64),
 ) -> Result<Imported, String> {
     let Keys { import, changes, leases, .. } = keys(&source.database, disk, identity, settings, told)?;
+    let finish = settings.finish_options(bump);
     let Some(tail) = &source.tail else {
-        return Ok(Imported {
-            changes,
-            entries: 0,
-            leases,
-            revision: import.finish_with(bump).map_err(text)?,
-        });
+        return Ok(Imported { changes, entries: 0, leases, revision: import.finish(finish).map_err(text)? });
     };
     let mut requests = import.into_tail().map_err(text)?;
     let mut take = |asker: &raft::Asker, request| requests.apply(asker, request).map(drop);
     let entries = tail.each(&mut take).map_err(|error: TailError| error.to_string())?;
     let leases = requests.leases() as u64;
-    Ok(Imported { changes, entries, leases, revision: requests.finish_with(bump).map_err(text)? })
+    Ok(Imported { changes, entries, leases, revision: requests.finish(finish).map_err(text)? })
 }
 
 /// An import in progress, after the keys of etcd's database have been loaded.
@@ -258,7 +242,8 @@ pub(crate) fn keys(
     let mut import = Import::begin(disk, options, identity, compacted, &leases, accounts)
         .map_err(text)?
         .compressing(settings.dialer.compression())
-        .with_set_quota(settings.quota_bytes);
+        .with_set_quota(settings.quota_bytes)
+        .with_policies(database.policies().map_err(damaged)?);
     let (mut changes, mut marker) = (0u64, None);
     while let Some((key, value)) = stored.next_item().map_err(damaged)? {
         if let Some(revision) = bump_marker(&key, &value, compacted) {

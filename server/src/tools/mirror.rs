@@ -73,8 +73,8 @@ pub enum MirrorError {
         "the histories up to revision {revision} differ: the target is not a copy of the source, or a \
          lease expired on it while no mirror was running. If clients have switched to the target, or the \
          source has lost writes, keep the target and disable the mirror. Otherwise save a snapshot with \
-         `etcdctl snapshot save`, restore it with `etcdutl snapshot restore` or `keelson import` without \
-         --bump-revision, start the target on it, and start the mirror immediately"
+         `etcdctl snapshot save`, restore it with `etcdutl snapshot restore` or `keelson import \
+         --bump-revision 0`, start the target on it, and start the mirror immediately"
     )]
     NoCopy {
         /// The revision up to which they were compared.

@@ -18,7 +18,6 @@ use engine::disk::{DirDisk, Disk};
 use raft::{RecoverOptions, Recovery, StoppedMember, Survivors};
 use serde::{Deserialize, Serialize};
 
-use super::backup::OFFLINE_BUMP;
 use super::import::store_dir;
 use crate::data_dir::shadow::shadow;
 use crate::data_dir::{has_member, swap};
@@ -29,6 +28,9 @@ use crate::util::clock;
 pub use crate::data_dir::swap::check_finished;
 pub use rehearsal::rehearse;
 pub use undo::{Undone, undo};
+
+/// A recovery with at least this bump need not be repeated for the default one.
+const SUFFICIENT_BUMP: u64 = 1_000_000_000;
 
 /// A completed recovery. It is stored beside the old store, so that a repeated command can print it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -64,26 +66,13 @@ pub struct Report {
 }
 
 /// Recovers the stopped member in `survivor`. `others` has a directory of each further replica set.
+/// A `revision_bump` of `None` is the default of [`RecoverOptions::bump`].
 /// `progress` receives the number of keys written. Changes nothing if the directory was already recovered
 /// with at least this bump, and its member has not run since. Blocks on the disk.
 ///
 /// # Errors
 /// [`ServeError::Config`] with the cause and the remedy if the recovery is rejected; others from the disk.
 pub async fn run(
-    survivor: &Path,
-    others: &[PathBuf],
-    settings: &Settings,
-    revision_bump: u64,
-    progress: &mut dyn FnMut(u64),
-) -> Result<Report, ServeError> {
-    run_with(survivor, others, settings, Some(revision_bump), progress).await
-}
-
-/// Recovers like [`run`]. A `revision_bump` of `None` is the default of [`RecoverOptions::bump`].
-///
-/// # Errors
-/// As [`run`].
-pub async fn run_with(
     survivor: &Path,
     others: &[PathBuf],
     settings: &Settings,
@@ -100,7 +89,7 @@ pub async fn run_with(
     let member = StoppedMember::read(&view(&locked[0].0, &path)?).await?.expect("a view has a store");
     if member.is_freshly_recovered() {
         let bump = |it: &Report| u64::try_from(it.revision - it.highest_revision).unwrap_or(0);
-        let wanted = revision_bump.unwrap_or(OFFLINE_BUMP);
+        let wanted = revision_bump.unwrap_or(SUFFICIENT_BUMP);
         let is_enough = |it: &Report| bump(it) >= wanted || it.is_bump_default && revision_bump.is_none();
         if let Some(report) = swap::last_report(&path).filter(is_enough) {
             return Ok(Report { old_store: swap::last_kept(&path), was_done: true, ..report });
@@ -118,7 +107,7 @@ pub async fn run_with(
 /// The highest revision at which a recovery of `data_dir` began, as far as the stores that it has kept tell;
 /// 0 if there is none. `data_dir` may itself be such a store.
 #[must_use]
-pub fn highest_revision(data_dir: &Path) -> i64 {
+pub(super) fn highest_revision(data_dir: &Path) -> i64 {
     swap::reports::<Report>(&store_dir(data_dir)).iter().map(|it| it.revision).fold(0, i64::max)
 }
 
@@ -161,8 +150,8 @@ impl Source {
         let first = Arc::clone(&views[0].1);
         let survivors =
             Survivors::open(views, &options).map_err(|error| explain(directories[0].1, &error))?;
-        let mut how = RecoverOptions::default();
-        (how.bump, how.now_ms, how.seed) = (revision_bump, clock::wall_time_ms(), clock::seed());
+        let (now_ms, seed) = (clock::wall_time_ms(), clock::seed());
+        let how = RecoverOptions { bump: revision_bump, now_ms, seed, is_rehearsal: false };
         Ok(Source { survivors, first, options, how })
     }
 
@@ -172,8 +161,7 @@ impl Source {
             keys += 1;
             progress(keys);
         };
-        let recovery =
-            self.survivors.recover_with(&*self.first, (new, self.options), self.how, &mut count)?;
+        let recovery = self.survivors.recover(&*self.first, (new, self.options), self.how, &mut count)?;
         Ok(Report { is_bump_default: self.how.bump.is_none(), ..describe(recovery) })
     }
 }

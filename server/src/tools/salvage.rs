@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use engine::disk::{DirDisk, Disk};
-use raft::{Bump, Salvage, Salvaged};
+use raft::{Bump, FinishOptions, Identity, Past, Salvage, Salvaged};
 
-use super::backup::OFFLINE_BUMP;
 use super::import::store_dir;
 use crate::data_dir::{absolute, clear, finish_new, make_new};
 use crate::errors::ServeError;
@@ -16,14 +15,13 @@ use crate::util::clock;
 
 /// The choices of a salvage.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct SalvageOptions {
     /// Read the `*.diverged` files instead of the current store.
     pub diverged: bool,
-    /// Added to the revision; `None` is [`OFFLINE_BUMP`].
-    pub revision_bump: Option<u64>,
-    /// Instead of `revision_bump`, [bump to](Bump::ToTime) this time, in Unix milliseconds.
-    pub bump_time_ms: Option<u64>,
+    /// How far the revision is raised. [`Bump::AtStart`] exceeds the recoveries of the old directory.
+    pub bump: Bump,
+    /// Write the store even if that may turn authentication off.
+    pub allows_no_auth: bool,
 }
 
 /// Why a salvage wrote no directory.
@@ -42,6 +40,12 @@ pub enum SalvageError {
     /// The new data directory is inside the old one, which must not be modified.
     #[error("--data-dir is within {0}, which a salvage never modifies; choose a directory outside it")]
     WithinSource(PathBuf),
+    /// The lost data may have enabled authentication.
+    #[error(
+        "the users and roles in {0} are incomplete, so the new cluster would serve without authentication, which may have been \
+         enabled. Restore a backup, or pass --allow-no-auth, and keep clients away until you have checked the users and roles"
+    )]
+    AuthLost(PathBuf),
     /// The member's flags or the new directory were rejected.
     #[error(transparent)]
     Target(#[from] ServeError),
@@ -87,12 +91,20 @@ pub fn run(
     let mut engine = settings.engine.clone();
     engine.log.seed = clock::seed();
     let target = (Arc::clone(&new) as Arc<dyn Disk>, engine, identity);
-    let bump = Bump::By(options.revision_bump.unwrap_or(OFFLINE_BUMP));
-    let bump = options.bump_time_ms.map_or(bump, Bump::ToTime);
+    let mut bump = options.bump;
+    if let Bump::AtStart(other) = &mut bump {
+        *other = Some(Past { highest: super::recover::highest_revision(source), ..Past::default() });
+    }
+    // The identity may be among the corrupt files.
+    let source_cluster_id = Identity::load(&*old).ok().flatten().map_or(0, |it| it.origin.cluster_id);
+    let finish = FinishOptions { source_cluster_id, ..settings.finish_options(bump) };
     let salvage = if options.diverged { Salvage::read(&*old, &store) } else { Salvage::read_newest(&old) };
     let salvaged = salvage.map_err(unreadable).and_then(|salvage| {
+        if salvage.may_lose_auth() && !options.allows_no_auth {
+            return Err(SalvageError::AuthLost(source.to_owned()));
+        }
         let written =
-            salvage.write_with(target, settings.dialer.compression(), settings.quota_bytes, bump, progress);
+            salvage.write(target, settings.dialer.compression(), settings.quota_bytes, finish, progress);
         written.and_then(|report| finish_new(&new).map(|()| report).map_err(failed)).map_err(|error| {
             match error {
                 raft::Error::NoSpace => SalvageError::NoSpace(path.clone()),

@@ -572,7 +572,7 @@ fn a_backup_has_the_users() {
             std::fs::write(&file, copy).expect("written");
 
             let other = settings(&folder.path().join("data"));
-            server::import::run(&file, &other, &mut |_| ()).expect("imported");
+            server::import::run(&file, &other, Default::default(), &mut |_| ()).expect("imported");
             let started = tokio::task::spawn_blocking(move || Server::start(other)).await.expect("no panic");
             let server = started.expect("it starts");
             let connection = Connection::new(server.addresses()[0]).await;

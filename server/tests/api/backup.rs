@@ -86,7 +86,7 @@ async fn hash(running: &Running, revision: i64) -> (u32, i64, i64) {
 /// Restores to `at`, and checks the new member's revision and hash.
 fn check(folder: &Path, at: At, (revision, want): (i64, u32)) {
     let dir = tempfile::tempdir().expect("a directory");
-    let restored = restore(folder, at, &small(dir.path()), &mut |_| ()).expect("restored");
+    let restored = restore_unbumped(folder, at, &small(dir.path())).expect("restored");
     assert_eq!(restored.revision, revision, "{at:?}");
     served_with(small(dir.path()), dir, async |running| {
         let (found, _, newest) = hash(running, 0).await;
@@ -143,7 +143,7 @@ fn every_moment_since_the_compaction_comes_back_and_only_new_files_are_copied() 
         (At::Time(now_ms() + 1000), "no backup covers that time"),
         (At::Time(5), "no backup covers that time"),
     ] {
-        let error = restore(folder.path(), at, &small(dir.path()), &mut |_| ()).expect_err(text).to_string();
+        let error = restore_unbumped(folder.path(), at, &small(dir.path())).expect_err(text).to_string();
         assert!(error.contains(text) && error.contains("revisions 300 to 901"), "{at:?}: {error}");
         assert_eq!(std::fs::read_dir(dir.path()).expect("there").count(), 0, "{at:?}: nothing was begun");
     }
@@ -237,7 +237,7 @@ fn a_revision_is_that_of_the_time_since_the_last_restore() {
     });
     std::thread::sleep(Duration::from_millis(5));
     let dir = tempfile::tempdir().expect("a directory");
-    restore(folder.path(), At::Revision(3), &small(dir.path()), &mut |_| ()).expect("restored");
+    restore_unbumped(folder.path(), At::Revision(3), &small(dir.path())).expect("restored");
     let between = now_ms();
     std::thread::sleep(Duration::from_millis(5));
     served_with(small(dir.path()), dir, async |running| {
@@ -281,7 +281,7 @@ fn a_moment_that_was_restored_twice_has_two_futures() {
     });
     for (future, values) in [("first", 5), ("second", 7)] {
         let dir = tempfile::tempdir().expect("a directory");
-        restore(folder.path(), At::Time(moment), &small(dir.path()), &mut |_| ()).expect("restored");
+        restore_unbumped(folder.path(), At::Time(moment), &small(dir.path())).expect("restored");
         served_with(small(dir.path()), dir, async |running| {
             let mut revision = 2;
             for value in 0..values {
@@ -294,7 +294,7 @@ fn a_moment_that_was_restored_twice_has_two_futures() {
         });
     }
     let dir = tempfile::tempdir().expect("a directory");
-    let error = restore(folder.path(), At::Revision(7), &small(dir.path()), &mut |_| ());
+    let error = restore_unbumped(folder.path(), At::Revision(7), &small(dir.path()));
     let error = error.expect_err("the first future's, and none of the second").to_string();
     assert!(error.contains("specify a time instead"), "{error}");
 }
@@ -486,8 +486,7 @@ fn a_catalogue_entry_with_a_path_in_it_is_not_used() {
     let name = names.iter().find(|name| name.ends_with(".backup")).expect("one entry");
     raft::sealed_json::store(&disk, name, &entry).expect("written");
     let dir = tempfile::tempdir().expect("a directory");
-    let error =
-        restore(&folder, At::Newest, &small(dir.path()), &mut |_| ()).expect_err("rejected").to_string();
+    let error = restore_unbumped(&folder, At::Newest, &small(dir.path())).expect_err("rejected").to_string();
     assert!(error.contains(name) && error.contains("invalid file name \"../outside\""), "{error}");
 }
 
@@ -609,11 +608,10 @@ fn one_backup_that_cannot_be_read_does_not_keep_anybody_from_the_others() {
         backup(running, folder.path()).await;
         std::fs::write(newest(folder.path()), "").expect("written");
         let dir = tempfile::tempdir().expect("a directory");
-        let error = restore(folder.path(), At::Newest, &small(dir.path()), &mut |_| ())
-            .expect_err("is it the newest?");
+        let error =
+            restore_unbumped(folder.path(), At::Newest, &small(dir.path())).expect_err("is it the newest?");
         assert!(error.to_string().contains("is corrupt"), "{error}");
-        restore(folder.path(), At::Revision(11), &small(dir.path()), &mut |_| ())
-            .expect("the first one has it");
+        restore_unbumped(folder.path(), At::Revision(11), &small(dir.path())).expect("the first one has it");
         let (client, mut how) = (client(running).await, server::backup::SaveOptions::default());
         for allows_stale in [false, true] {
             how.allows_stale = allows_stale;
@@ -626,7 +624,7 @@ fn one_backup_that_cannot_be_read_does_not_keep_anybody_from_the_others() {
         }
         backup(running, folder.path()).await;
         let dir = tempfile::tempdir().expect("a directory");
-        restore(folder.path(), At::Newest, &small(dir.path()), &mut |_| ()).expect("a newer one is whole");
+        restore_unbumped(folder.path(), At::Newest, &small(dir.path())).expect("a newer one is whole");
     });
 }
 
@@ -641,7 +639,7 @@ fn a_new_directory_may_be_the_root_of_a_file_system() {
     let dir = tempfile::tempdir().expect("a directory");
     std::fs::create_dir(dir.path().join("lost+found")).expect("made");
     std::fs::write(dir.path().join("LOCK"), "").expect("a start that was refused leaves it");
-    restore(folder.path(), At::Newest, &small(dir.path()), &mut |_| ()).expect("restored");
+    restore_unbumped(folder.path(), At::Newest, &small(dir.path())).expect("restored");
     served_with(small(dir.path()), dir, async |running| {
         assert_eq!(hash(running, 0).await.2, 11);
     });
@@ -669,4 +667,13 @@ fn a_clock_that_was_ahead_never_selects_the_wrong_revision() {
             assert!(error.to_string().contains(want), "{want}: {error}");
         }
     });
+}
+
+/// Restores `at` with its history.
+fn restore_unbumped(
+    folder: &Path,
+    at: At,
+    settings: &Settings,
+) -> Result<server::backup::Restored, server::backup::BackupError> {
+    restore(&Catalogue::open_read_only(folder)?, at, raft::Bump::By(0), settings, &mut |_| ())
 }

@@ -460,7 +460,16 @@ fn members_found_a_cluster_only_with_the_same_data() {
     });
     let hosts = Hosts::with_topology("");
     let member = |n| hosts.settings(n, 2, "");
-    let make = |n| restore(folder.path(), At::Newest, &member(n), &mut |_| ()).expect("restored");
+    let make = |n| {
+        restore(
+            &Catalogue::open_read_only(folder.path()).unwrap(),
+            At::Newest,
+            raft::Bump::AtStart(None),
+            &member(n),
+            &mut |_| (),
+        )
+        .expect("restored")
+    };
     make(0);
     std::thread::scope(|scope| {
         let settings = member(0);
@@ -531,7 +540,14 @@ fn what_the_last_member_has_is_saved_without_the_others() {
     last.stop();
     last.wait().expect("it ends well");
     let alone = || free.settings(0, 1, "");
-    restore(folder.path(), At::Newest, &alone(), &mut |_| ()).expect("restored");
+    restore(
+        &Catalogue::open_read_only(folder.path()).unwrap(),
+        At::Newest,
+        raft::Bump::AtStart(None),
+        &alone(),
+        &mut |_| (),
+    )
+    .expect("restored");
     let restored = start(vec![alone()]).remove(0);
     runtime.block_on(async {
         let mut kv = KvClient::new(free.connect(0).await);

@@ -42,9 +42,8 @@ fn import(bytes: &[u8], skips_hash_check: bool, revision_bump: u64) -> Result<Te
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("snapshot");
     std::fs::write(&file, bytes).unwrap();
-    let mut options = ImportOptions::default();
-    (options.skips_hash_check, options.revision_bump) = (skips_hash_check, revision_bump);
-    let imported = import::run_with(&file, &settings(dir.path()), options, &mut |_| ());
+    let options = ImportOptions { skips_hash_check, bump: raft::Bump::By(revision_bump), wal_dir: None };
+    let imported = import::run(&file, &settings(dir.path()), options, &mut |_| ());
     assert!(std::fs::read(&file).unwrap() == bytes, "the source is unchanged");
     if let Err(error) = imported {
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "nothing is left after: {error}");

@@ -163,7 +163,7 @@ fn encoded(requests: &[Request]) -> Vec<Vec<u8>> {
 }
 
 fn import(from: &Path, to: &Path) -> Result<Imported, String> {
-    import::run(from, &settings(to), &mut |_| ()).map_err(|error| error.to_string())
+    import::run(from, &settings(to), Default::default(), &mut |_| ()).map_err(|error| error.to_string())
 }
 
 #[test]

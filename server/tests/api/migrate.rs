@@ -404,7 +404,7 @@ fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
         let copy = folder.path().join("copy.db");
         std::fs::write(&copy, saved(connection.clone()).await).expect("written");
         let dir = tempfile::tempdir().expect("a directory");
-        import::run(&copy, &settings(dir.path()), &mut |_| ()).expect("imported");
+        import::run(&copy, &settings(dir.path()), Default::default(), &mut |_| ()).expect("imported");
         let new = settings(dir.path());
         let (address, stop, thread) = beside(new, dir);
         let target = ClientOptions { endpoints: vec![address.to_string()], ..ClientOptions::default() };

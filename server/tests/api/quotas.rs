@@ -176,7 +176,7 @@ fn data_beyond_the_limits_opens_but_does_not_grow() {
     let roles = vec![RoleRecord { name: role.clone(), permissions: Vec::new() }];
     let accounts = Accounts { roles, ..Accounts::default() };
     let import = Import::begin(disk, settings.engine.clone(), identity, 0, &granted, accounts);
-    import.and_then(Import::finish).expect("imported");
+    import.and_then(|it| it.finish(Default::default())).expect("imported");
     served_with(settings, dir, async |running| {
         let connection = Connection::new(running.client).await;
         let mut leases = LeaseClient::new(connection.clone());

@@ -130,7 +130,8 @@ fn a_copy_becomes_the_same_store() {
     let file = folder.path().join("copy.db");
     std::fs::write(&file, copy).expect("written");
     let dir = tempfile::tempdir().expect("a directory");
-    let imported = import::run(&file, &settings(dir.path()), &mut |_| ()).expect("imported");
+    let imported =
+        import::run(&file, &settings(dir.path()), Default::default(), &mut |_| ()).expect("imported");
     assert_eq!(imported.leases, 1);
     served_with(settings(dir.path()), dir, async |running| {
         let connection = Connection::new(running.client).await;
@@ -157,7 +158,7 @@ fn what_is_no_copy_is_refused() {
     let import = |bytes: &[u8]| {
         std::fs::write(&file, bytes).expect("written");
         let dir = tempfile::tempdir().expect("a directory");
-        let imported = import::run(&file, &settings(dir.path()), &mut |_| ());
+        let imported = import::run(&file, &settings(dir.path()), Default::default(), &mut |_| ());
         (imported.map_err(|error| error.to_string()), dir)
     };
     let database = &copy[..copy.len() - 32];

@@ -135,7 +135,7 @@ fn check_lists_the_keys_whose_lease_is_gone() {
             .add(ImportedChange { revision: engine::Revision { main, sub: 0 }, pair, deleted: false })
             .expect("added");
     }
-    import.finish().expect("finished");
+    import.finish(Default::default()).expect("finished");
     let check = |flags: &[&str]| {
         let output = keelson(&["check".to_owned()]).arg(dir.path()).args(flags).output().expect("it runs");
         assert!(output.status.success(), "{output:?}");

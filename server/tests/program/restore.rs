@@ -97,12 +97,21 @@ fn members_restored_without_flags_become_the_cluster_of_their_first_start() {
 }
 
 #[test]
-fn a_member_that_is_alone_despite_its_flags_warns() {
+fn a_restored_member_that_ran_alone_does_not_serve_as_one_of_several() {
     let hosts = Hosts::in_dir(sources(), "");
     let dir = hosts.root();
     run(dir, "restore --from backup --data-dir m0").unwrap();
     start(dir, &listening(&hosts, 0)).end("TERM");
-    let (_running, lines) = hosts.begin(0, 3, "");
+    for flags in ["", "--initial-cluster-state=existing"] {
+        let error = run(dir, &hosts.flags(0, 3, flags)).unwrap_err();
+        assert!(error.contains("has already run as a cluster of one"), "{error}");
+    }
+    for (listed, flags) in [(1, ""), (3, "--force-new-cluster"), (3, "")] {
+        start(dir, &hosts.flags(0, listed, flags)).end("TERM");
+    }
+    // etcd starts a member that was founded alone.
+    start(dir, &listening(&hosts, 1)).end("TERM");
+    let (_running, lines) = hosts.begin(1, 3, "");
     lines.find("this member is a single-member cluster");
 }
 
@@ -111,11 +120,12 @@ fn data_imported_for_three_members_does_not_start_as_another_cluster() {
     let hosts = Hosts::in_dir(sources(), "");
     let dir = hosts.root();
     let import = format!("import --from snapshot --skip-hash-check=true {}", hosts.flags(0, 3, ""));
-    for half in ["--bump-revision=5", "--mark-compacted", "--mark-compacted=false --bump-revision=5"] {
-        assert!(
-            run(dir, &format!("{import} {half}")).unwrap_err().contains("must be given together"),
-            "{half}"
-        );
+    for flags in [
+        "--bump-revision=0 --mark-compacted",
+        "--mark-compacted=false",
+        "--mark-compacted=false --bump-revision=5",
+    ] {
+        assert!(run(dir, &format!("{import} {flags}")).unwrap_err().contains("always compacts"), "{flags}");
     }
     let error = run(dir, "restore --from backup --prefix a --bump-revision 5 --mark-compacted").unwrap_err();
     assert!(error.contains("cannot be used with"), "{error}");

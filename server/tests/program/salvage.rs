@@ -208,7 +208,7 @@ async fn losses_of_flushed_data_are_listed() {
     assert_eq!(report["lost_index"][0]["keys"], json!({"start": "", "end": null}));
     assert!(served.keys().eq(["plain-tail", "z"]));
 
-    let (report, served) = store.without("MANIFEST").salvage(&[]).await;
+    let (report, served) = store.without("MANIFEST").salvage(&["--allow-no-auth"]).await;
     // A flush without keys leaves no table, so its entries count as lost, and later keys are renumbered.
     assert!(served.iter().map(|(key, it)| (key, &it.0)).eq(store.keys.iter().map(|(key, it)| (key, &it.0))));
     assert!(served == store.keys || report["lost_entries"] != json!([]));
@@ -252,7 +252,7 @@ async fn the_complete_image_of_a_rebuild_replaces_the_old_store() {
 }
 
 #[tokio::test]
-async fn authentication_is_kept_or_its_loss_is_reported() {
+async fn authentication_is_kept_unless_its_loss_is_allowed() {
     let (dir, client, peer) = (tempfile::tempdir().expect("a directory"), port(), port());
     let target = |name: &str| member(&dir.path().join(name), client, peer);
     let [old, new] = ["old/data", "new/data"].map(|name| dir.path().join(name));
@@ -285,6 +285,8 @@ async fn authentication_is_kept_or_its_loss_is_reported() {
         fs::remove_file(new.join(name)).expect("removed");
     }
     let (code, text) = salvage(&new, &target("third"), &[]);
+    assert!(code == Some(1) && text.contains("would serve without authentication"), "{text}");
+    let (code, text) = salvage(&new, &target("third"), &["--allow-no-auth"]);
     assert!(code == Some(3) && text.contains("Authentication is DISABLED"), "{text}");
 }
 

@@ -51,9 +51,9 @@ async fn the_version_is_held_then_raised_and_shown_everywhere() {
         running.end("TERM");
     }
     for (flag, want) in [
-        ("3", "(IDENTITY) has format version 9, above --max-cluster-version=3"),
-        ("1", "--max-cluster-version must be 0, or from 2 to 9"),
-        ("10", "--max-cluster-version must be 0, or from 2 to 9"),
+        ("3", "(IDENTITY) has format version 10, above --max-cluster-version=3"),
+        ("1", "--max-cluster-version must be 0, or from 2 to 10"),
+        ("11", "--max-cluster-version must be 0, or from 2 to 10"),
     ] {
         let output = keelson(&args).args(["--max-cluster-version", flag]).output().expect("it runs");
         let said = String::from_utf8_lossy(&output.stderr);

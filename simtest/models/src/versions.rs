@@ -2,7 +2,8 @@
 //! ordering.
 //!
 //! Three members are added, stopped and started with either binary, in any order, while leaders try to raise
-//! the version and fail at any step. PROMISE: an old binary never runs on a directory that holds new formats.
+//! the version and fail at any step. Some are founders that have yet to serve, and leaders do not wait for those.
+//! PROMISE: an old binary never serves from a directory that holds new formats.
 
 use std::collections::BTreeSet;
 
@@ -20,6 +21,8 @@ enum Binary {
 struct Member {
     is_added: bool,
     has_store: bool,
+    /// A founder that has never served. It has a store, and may receive the log.
+    is_unstarted: bool,
     runs: Binary,
     is_marked: bool,
     has_new_formats: bool,
@@ -40,6 +43,7 @@ enum Omit {
     RecheckMembers,
     RejectOldJoiner,
     MarkJoiner,
+    MarkLateFounder,
 }
 
 fn successors(state: State, omit: Option<Omit>) -> Vec<State> {
@@ -61,6 +65,11 @@ fn successors(state: State, omit: Option<Omit>) -> Vec<State> {
         if !member.is_added || member.runs == Binary::Down {
             continue;
         }
+        // A founder serves once it has applied the log. Applying the raise marks its directory, or stops an old binary.
+        let is_checked = state.is_raised && has(Omit::MarkLateFounder);
+        if member.is_unstarted && (!is_checked || member.runs == Binary::New) {
+            becomes(Member { is_unstarted: false, is_marked: member.is_marked || is_checked, ..member });
+        }
         if member.has_store {
             // Replication does not check the member's version: its connection may predate the version raise.
             becomes(Member { has_new_formats: state.is_raised, ..member });
@@ -72,8 +81,9 @@ fn successors(state: State, omit: Option<Omit>) -> Vec<State> {
             becomes(Member { has_store: true, is_marked, has_new_formats: state.is_raised, ..member });
         }
     }
-    let added = state.members.map(|member| member.is_added);
-    if state.members.iter().all(|member| !member.is_added || member.has_store && member.runs == Binary::New) {
+    let added = state.members.map(|member| member.is_added && !member.is_unstarted);
+    let is_ready = |member: &Member| member.has_store && member.runs == Binary::New;
+    if state.members.iter().zip(added).all(|(member, counts)| !counts || is_ready(member)) {
         next.push(State { attempt: Some(added), ..state });
     }
     if let Some(asked) = state.attempt {
@@ -85,11 +95,13 @@ fn successors(state: State, omit: Option<Omit>) -> Vec<State> {
     next
 }
 
-/// Every state that a cluster of one old member can reach.
+/// Every state that a cluster of one old member can reach, with or without a second founder.
 fn reachable(omit: Option<Omit>) -> BTreeSet<State> {
     let mut first = State::default();
     first.members[0] = Member { is_added: true, has_store: true, runs: Binary::Old, ..Member::default() };
-    let (mut seen, mut open) = (BTreeSet::from([first]), vec![first]);
+    let mut founded = first;
+    founded.members[1] = Member { is_added: true, has_store: true, is_unstarted: true, ..Member::default() };
+    let (mut seen, mut open) = (BTreeSet::from([first, founded]), vec![first, founded]);
     while let Some(state) = open.pop() {
         open.extend(successors(state, omit).into_iter().filter(|next| seen.insert(*next)));
     }
@@ -97,7 +109,10 @@ fn reachable(omit: Option<Omit>) -> BTreeSet<State> {
 }
 
 fn is_broken(state: &State) -> bool {
-    state.members.iter().any(|member| member.runs == Binary::Old && member.has_new_formats)
+    state
+        .members
+        .iter()
+        .any(|member| member.runs == Binary::Old && member.has_new_formats && !member.is_unstarted)
 }
 
 #[test]
@@ -109,7 +124,8 @@ fn an_old_binary_never_meets_new_formats() {
 
 #[test]
 fn every_rule_is_needed() {
-    for rule in [Omit::MarkBeforeRaise, Omit::RecheckMembers, Omit::RejectOldJoiner, Omit::MarkJoiner] {
+    use Omit::{MarkBeforeRaise, MarkJoiner, MarkLateFounder, RecheckMembers, RejectOldJoiner};
+    for rule in [MarkBeforeRaise, RecheckMembers, RejectOldJoiner, MarkJoiner, MarkLateFounder] {
         assert!(reachable(Some(rule)).iter().any(is_broken), "{rule:?}");
     }
 }

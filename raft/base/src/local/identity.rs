@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::sealed_json;
 use crate::types::request::Member;
 use crate::types::sets::{FIRST_SET, SetId};
-use crate::types::{Error, FormatVersion, HOME, Result, check_readable};
+use crate::types::{Error, FormatVersion, HOME, Past, Result, check_readable};
 
 /// The name of the identity file.
 pub const FILE: &str = "IDENTITY";
@@ -80,6 +80,12 @@ impl Division {
 }
 
 impl Origin {
+    /// Whether this member founded the cluster, together with `member`.
+    #[must_use]
+    pub fn has_founder(&self, member: u64) -> bool {
+        self.founds && self.members.iter().any(|founder| founder.id == member)
+    }
+
     /// The origin of the only member of a new cluster.
     #[must_use]
     pub fn alone(cluster_id: u64, member: Member) -> Self {
@@ -113,13 +119,24 @@ pub struct Identity {
     pub(super) set: SetId,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) replication_factor: Option<u32>,
+    /// The histories whose revisions a restored cluster must exceed, if its first leader is to raise the revision. Members
+    /// may differ in them. Since format version 10.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bump_above: Vec<Past>,
 }
 
 impl Identity {
     /// An identity for a new member.
     #[must_use]
     pub fn new(origin: Origin, store_id: u64) -> Self {
-        Identity { format: FORMAT, store_id, origin, set: FIRST_SET, replication_factor: None }
+        Identity {
+            format: FORMAT,
+            store_id,
+            origin,
+            set: FIRST_SET,
+            replication_factor: None,
+            bump_above: Vec::new(),
+        }
     }
 
     /// Loads the directory's identity; `None` for a new directory.

@@ -301,6 +301,16 @@ impl AppliedState {
         self.state.lock().fork_digest()
     }
 
+    /// Whether the cluster began with a restore or an import.
+    pub fn was_imported(&self) -> bool {
+        self.state.lock().imported
+    }
+
+    /// Whether `member` is among the founders in `origin`, and has never served.
+    pub fn is_unstarted_founder(&self, origin: &crate::local::Origin, member: u64) -> bool {
+        origin.has_founder(member) && self.store_of(member).is_none()
+    }
+
     /// The clusters that recoveries have replaced by this one, oldest first.
     pub fn predecessors(&self) -> Vec<crate::state::Predecessor> {
         self.state.lock().predecessors.clone()

@@ -1,8 +1,11 @@
-//! Tracks the two conditions that prevent a running member from serving clients.
+//! Tracks the conditions that prevent a running member from serving clients.
 //!
 //! AN UNCONFIRMED TAIL. After a restart the log may end with entries that are not known to be committed. The
 //! member may have served them before, and they may revoke access. Until a leader has committed or replaced
 //! them, it serves nothing (see `consensus::replay`).
+//!
+//! A PENDING BUMP. Until the first leader of a restored cluster has raised the revision, clients may have seen
+//! higher ones. The member serves nothing.
 //!
 //! A FULL DISK. While a majority has free space, a member without any stops replicating, and so cannot serve
 //! requests that need the newest state (see `disk_guard`).
@@ -40,7 +43,7 @@ impl Participation {
     }
 }
 
-/// Tracks whether an unconfirmed log tail or a full disk prevents this member from serving.
+/// Tracks whether an unconfirmed log tail, a pending bump or a full disk prevents this member from serving.
 #[derive(Debug, Default)]
 pub struct Availability {
     /// Term and raft index of the last entry that was in the log at startup but was not known to be
@@ -49,6 +52,7 @@ pub struct Availability {
     /// A raft index that the member is known to have applied before its restart.
     pub applied_before: AtomicU64,
     is_unconfirmed: AtomicBool,
+    awaits_bump: AtomicBool,
     /// Whether the member lags the majority, as determined by `cluster::lag`.
     pub is_left_behind: AtomicBool,
     /// The member's [`Participation`], as its discriminant.
@@ -62,12 +66,25 @@ pub struct Availability {
 }
 
 impl Availability {
+    /// The availability of a member that has not replayed its log yet.
+    pub fn new(awaits_bump: bool) -> Availability {
+        Availability { awaits_bump: awaits_bump.into(), ..Availability::default() }
+    }
+
+    /// Notes that a compaction is visible. The first one of a restored cluster is its bump.
+    pub fn note_compacted(&self) {
+        if self.awaits_bump.swap(false, Ordering::AcqRel) {
+            self.changes.send_replace(());
+        }
+    }
+
     /// Whether the applied state may be served at all.
     ///
     /// # Errors
     /// [`Error::Unconfirmed`].
     pub fn check_recovered(&self) -> Result<()> {
-        if self.is_unconfirmed.load(Ordering::Acquire) { Err(Error::Unconfirmed) } else { Ok(()) }
+        let waits = self.is_unconfirmed.load(Ordering::Acquire) || self.awaits_bump.load(Ordering::Acquire);
+        if waits { Err(Error::Unconfirmed) } else { Ok(()) }
     }
 
     /// Checks that the member has not withdrawn from replication.
@@ -93,7 +110,7 @@ impl Availability {
 
     /// Notes that the home group's log is applied and visible up to this term and raft index.
     pub fn note_applied(&self, (term, index): (u64, u64)) {
-        if self.check_recovered().is_ok() {
+        if !self.is_unconfirmed.load(Ordering::Acquire) {
             return;
         }
         // Terms never decrease along the committed log: behind an entry of a later term, the rest of the tail

@@ -38,6 +38,12 @@ impl HomeState {
                     self.history.pop_front();
                 }
             }
+            // The history starts again after this batch, so nothing that counts revisions along the log meets the gap.
+            Note::Bump(revision) => {
+                assert!(revision > self.revision, "bump from {} to {revision}", self.revision);
+                self.revision = revision;
+                self.note(Note::Compact(revision), effects);
+            }
             Note::LeaseGrant { id, ttl_seconds } => {
                 self.leases.start(id, ttl_seconds, self.lease_time_ms);
                 effects.granted_ttls.push(ttl_seconds);

@@ -53,9 +53,10 @@ impl ExpiringLeases {
         self.schedule(id, lease.deadline_ms, now_ms);
     }
 
-    /// Renews a lease, and returns its time to live in seconds; `None` if there is no such lease.
+    /// Renews a lease, and returns its time to live in seconds; `None` if there is no such lease, or its
+    /// session has ended.
     pub fn renew(&mut self, id: i64, now_ms: u64) -> Option<i64> {
-        let lease = self.leases.get_mut(id)?;
+        let lease = self.leases.get_mut(id).filter(|lease| !lease.is_session_ended)?;
         self.soon.remove(&(lease.deadline_ms, id));
         let renewed = Lease::new(lease.ttl_seconds, now_ms);
         *lease = renewed;

@@ -1,7 +1,7 @@
 //! The home group's replicated state: everything but the keys. `apply` changes it.
 //!
 //! INVARIANTS
-//! * `revision` grows by exactly one for each transaction of a valid batch, and by nothing else.
+//! * `revision` grows by exactly one for each transaction of a valid batch, and otherwise only by a restored cluster's bump.
 //! * `lease_time_ms` and `wall_time_ms` never go back.
 //! * `history` is sorted by index and by revision; its first point is at or before the first revision that can still
 //!   be watched, or right after it: the changes of the compaction revision itself are in the index. No point lies between
@@ -21,7 +21,7 @@ use super::lease::Leases;
 use super::order::Order;
 use super::retire::RetiredGroup;
 use super::sets::Sets;
-use super::successor::Predecessor;
+use super::successor::{Predecessor, Source};
 use crate::types::policy::Policy;
 use crate::types::request::{Alarm, Member};
 use crate::types::sets::{FIRST_SET, SetId};
@@ -100,6 +100,9 @@ pub struct HomeState {
     /// The clusters that recoveries have replaced by this one, oldest first. Releases up to 0.1.4 drop it, so members may differ.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub predecessors: Vec<Predecessor>,
+    /// The cluster whose data this one began with. Releases up to 0.1.6 drop it, so members may differ.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub source: Source,
     /// Every voter has the log durably up to this raft index, so none will request those entries.
     pub log_floor: u64,
     /// The format version in use.
@@ -169,6 +172,7 @@ impl Default for HomeState {
             stores: VecMap::new(),
             imported: false,
             predecessors: Vec::new(),
+            source: Source::default(),
             log_floor: 0,
             cluster_version: FormatVersion::default(),
             policy: None,

@@ -23,13 +23,17 @@ pub struct Lease {
     pub ttl_seconds: i64,
     /// Expiry time, in milliseconds of lease time.
     pub deadline_ms: u64,
+    /// Whether the lease is from before a restore or a recovery, and cannot be renewed. Its holder may have lost a lock with the lost
+    /// writes, and learns that from the failed renewal. Its keys stay until the deadline.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_session_ended: bool,
 }
 
 impl Lease {
     /// A lease that is granted or renewed at `now_ms` of lease time.
     pub(super) fn new(ttl_seconds: i64, now_ms: u64) -> Lease {
         let ttl_ms = u64::try_from(ttl_seconds).unwrap_or(0).saturating_mul(1000);
-        Lease { ttl_seconds, deadline_ms: now_ms.saturating_add(ttl_ms) }
+        Lease { ttl_seconds, deadline_ms: now_ms.saturating_add(ttl_ms), is_session_ended: false }
     }
 }
 
@@ -66,6 +70,14 @@ impl Leases {
     pub fn renew(&mut self, id: i64, now_ms: u64) {
         if let Some(lease) = self.leases.get_mut(id) {
             *lease = Lease::new(lease.ttl_seconds, now_ms);
+        }
+    }
+
+    /// Makes the leases that `ends` selects by ID impossible to renew.
+    pub fn end_sessions(&mut self, ends: impl Fn(i64) -> bool) {
+        let ended = Vec::from_iter(self.iter().filter(|(id, _)| ends(*id)).map(|(id, lease)| (id, *lease)));
+        for (id, lease) in ended {
+            self.leases.insert(id, Lease { is_session_ended: true, ..lease });
         }
     }
 

@@ -49,4 +49,4 @@ pub use lease::{Lease, Leases, TTL_SECONDS_MAX};
 pub use note::Note;
 pub use order::Order;
 pub use sets::{Moved, Placement, SetNote, Sets, Slice, assign};
-pub use successor::{Predecessor, predecessor};
+pub use successor::{Policies, Predecessor, Source};

@@ -98,6 +98,9 @@ pub enum Note {
     Set(SetNote),
     /// The current compression dictionaries change. Since format version 3.
     Dictionary(DictionaryNote),
+    /// Raises the revision to this one, and compacts there. Logged once, by the first leader of a restored cluster, in a batch
+    /// without transactions. Since format version 10.
+    Bump(i64),
 }
 
 impl Note {
@@ -194,6 +197,7 @@ impl Note {
             Note::Placed(placed) => packed(&mut out, 32, encode(placed)),
             Note::Set(note) => packed(&mut out, 33, encode(note)),
             Note::Dictionary(note) => packed(&mut out, 34, encode(note)),
+            Note::Bump(revision) => packed(&mut out, 35, encode(revision)),
         }
         out
     }
@@ -282,6 +286,7 @@ impl Note {
             32 => Note::Placed(fields.packed()?),
             33 => Note::Set(fields.packed()?),
             34 => Note::Dictionary(fields.packed()?),
+            35 => Note::Bump(fields.packed()?),
             _ => return Err(Malformed("unknown note type")),
         };
         if fields.0.is_empty() { Ok(note) } else { Err(Malformed("trailing bytes after note")) }
@@ -333,6 +338,7 @@ mod tests {
         for note in [
             Note::Fence,
             Note::Compact(5),
+            Note::Bump(1 << 42),
             Note::LeaseGrant { id: -3, ttl_seconds: 60 },
             Note::LeaseRenew { id: i64::MIN },
             Note::LeaseRevoke { id: 9 },

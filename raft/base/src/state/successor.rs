@@ -1,4 +1,4 @@
-//! Derives the replicated state with which a recovered cluster begins, and records whose successor it is.
+//! Derives the replicated state with which a recovered or restored cluster begins, and records whose successor it is.
 //!
 //! A recovery writes that record once, and no log entry changes it. The records are the store's LINEAGE, which
 //! later recoveries, restores and salvages keep. Backups read it to tell which history has replaced which, peers
@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::auth::Auth;
 use super::home::{GroupState, HomeState};
+use crate::types::Past;
+use crate::types::policy::Policy;
+use crate::types::ranges::RangePolicy;
 use crate::types::request::Member;
 
 /// Maximum length of [`HomeState::predecessors`]; a further recovery drops the oldest.
@@ -17,7 +20,6 @@ const PREDECESSORS_MAX: usize = 16;
 
 /// A cluster that a recovery has replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Predecessor {
     /// Its cluster ID.
     pub cluster_id: u64,
@@ -42,19 +44,36 @@ impl Predecessor {
     }
 }
 
-/// Creates a [`Predecessor`], which other crates cannot do with a struct expression.
-pub fn predecessor(
-    cluster_id: u64,
-    stores: BTreeMap<u64, u64>,
-    survivor: u64,
-    peers: Vec<Member>,
-    next_revision: i64,
-    recovered_ms: u64,
-) -> Predecessor {
-    Predecessor { cluster_id, stores, survivor, peers, next_revision, recovered_ms }
+/// The cluster that a store was restored or salvaged from.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Source {
+    /// Its cluster ID; 0 if that is unknown.
+    pub cluster_id: u64,
+    /// The peer URLs of all its members. They are only compared, never dialled.
+    pub peer_urls: Vec<String>,
+}
+
+/// The policies that an operator has set; `None` is the default one.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Policies {
+    /// Request classes, rate limits and quotas.
+    pub admission: Option<Box<Policy>>,
+    /// Splits, merges and moves of ranges.
+    pub ranges: Option<RangePolicy>,
 }
 
 impl HomeState {
+    /// What a successor needs to choose its first revision.
+    pub fn past(&self) -> Past {
+        let recovery = self.predecessors.last().map(|it| (it.next_revision, it.recovered_ms));
+        Past { highest: self.revision, last_write_ms: self.wall_time_ms, recovery }
+    }
+
+    pub fn policies(&self) -> Policies {
+        let ranges = Some(self.ranges.automatic.policy()).filter(|it| *it != RangePolicy::default());
+        Policies { admission: self.policy.clone(), ranges }
+    }
+
     /// Records that this cluster replaces `predecessor`.
     pub fn add_predecessor(&mut self, predecessor: Predecessor) {
         if self.predecessors.len() >= PREDECESSORS_MAX {
@@ -73,7 +92,8 @@ impl HomeState {
     /// The state of a new cluster, before its first log entry, that has this cluster's configuration and
     /// leases. `member` founds every group, and all groups are in one replica set.
     ///
-    /// Renewals and logouts may be among the lost writes, so leases get their full TTL and tokens end.
+    /// Renewals, logouts and changes of locks may be among the lost writes. So leases get their full TTL once,
+    /// and tokens end.
     pub fn successor(&self, member: u64) -> HomeState {
         let group = |old: &GroupState| GroupState {
             founders: [member].into(),
@@ -97,6 +117,7 @@ impl HomeState {
         for (id, lease) in self.leases.iter() {
             next.leases.start(id, lease.ttl_seconds, 0);
         }
+        next.leases.end_sessions(|_| true);
         next
     }
 }

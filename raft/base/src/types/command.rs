@@ -104,6 +104,8 @@ pub enum Command {
 pub enum Internal {
     /// Creates the replica sets that the cluster is founded with.
     CreateInitialSets,
+    /// Raises the revision of a restored cluster.
+    Bump(i64),
     /// Records a founding member.
     AddFounder(Member),
     /// Records that a forced new cluster starts a new history after this revision.

@@ -47,6 +47,12 @@ impl Dialer {
         Dialer { build: Arc::new(build), ..self }
     }
 
+    /// The build that the member announces.
+    #[must_use]
+    pub fn build(&self) -> &Build {
+        &self.build
+    }
+
     /// Sets the replication factor that a founding member announces, as part of its cluster ID. The code that
     /// creates the member's identity passes it to [`crate::local::Identity::with_replication_factor`].
     #[must_use]
@@ -84,10 +90,6 @@ impl Dialer {
 
 pub fn dial(dialer: &Dialer, urls: Vec<String>) -> Dialing {
     (dialer.dial)(urls)
-}
-
-pub fn build_of(dialer: &Dialer) -> &Build {
-    &dialer.build
 }
 
 impl fmt::Debug for Dialer {

@@ -8,19 +8,18 @@
 //!   looks up and validates its rules.
 //! * [`sets`] describes replica sets, and `standby` the mark of a standby.
 //! * `version` defines the format versions. `codec` and `interval` encode peer messages.
+//! * `bump` chooses the first revision of a restored or recovered cluster.
 //! * `kubernetes` parses Kubernetes keys.
 //! * `budget` accounts for response memory, `dialer` opens peer connections, and `spawner` starts tasks on
 //!   shards. The owner of the store provides all three.
 //! * `counters` and `superseded` keep counts for metrics, and `monitor` connects to those of the owner.
 //! * `boxed` erases the types of large futures.
 //! * `dictionary` defines the requests to change the compression dictionaries.
-//!
-//! `raft` exports many of these types, so their `pub` methods and fields are its API. An operation that only
-//! the store needs is therefore a free function.
 
 pub mod auth;
 mod boxed;
 mod budget;
+mod bump;
 pub mod codec;
 mod command;
 mod counters;
@@ -48,10 +47,11 @@ pub use auth::is_session_change;
 pub use boxed::{Boxed, boxed};
 pub use budget::load_bytes;
 pub use budget::{Budget, Held};
+pub use bump::{Bump, Past};
 pub use command::{Command, Internal, Request, Response, Write};
 pub use counters::Counters;
+pub use dialer::dial;
 pub use dialer::{Connection, Dialer, Dialing};
-pub use dialer::{build_of, dial};
 pub use error::{Error, Result};
 pub use frames::Frames;
 pub use kubernetes::Resource;

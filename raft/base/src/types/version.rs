@@ -12,9 +12,10 @@
 //!
 //! INVARIANTS
 //! * Before the entry that raises the cluster version is proposed, the directory of every member is marked
-//!   with the new version. A member that joins later marks its directory before it copies anything.
-//! * A binary opens no directory that is marked above its maximum. So no member is ever given an entry that
-//!   it cannot decode.
+//!   with the new version. A member that joins later marks its directory before it copies anything, and a
+//!   founder that starts later before it serves.
+//! * A binary opens no directory that is marked above its maximum. So no member that has served is ever
+//!   given an entry that it cannot decode.
 
 use std::fmt;
 
@@ -49,10 +50,12 @@ impl FormatVersion {
     /// announces a requested leadership transfer. Others report the log that a replica set retains for a lagging
     /// member, and pace repeated rebuilds. A rule of the admission policy can have the condition `kubernetes`.
     pub const V9: FormatVersion = FormatVersion(9);
+    /// Adds the note by which the first leader of a restored cluster raises its revision.
+    pub const V10: FormatVersion = FormatVersion(10);
     /// The lowest version that this binary can run a cluster at.
     pub const OLDEST: FormatVersion = FormatVersion::V2;
     /// The highest version that this binary supports.
-    pub const NEWEST: FormatVersion = FormatVersion::V9;
+    pub const NEWEST: FormatVersion = FormatVersion::V10;
 
     /// The version with this number, if this binary supports it.
     #[must_use]

@@ -18,6 +18,7 @@ const FILES: &[&str] = &[
     include_str!("../../../tests/golden/version-7.txt"),
     include_str!("../../../tests/golden/version-8.txt"),
     include_str!("../../../tests/golden/version-9.txt"),
+    include_str!("../../../tests/golden/version-10.txt"),
     include_str!("../../../tests/golden/unsent.txt"),
 ];
 

@@ -275,7 +275,7 @@ impl Us {
             }
             let other_data = has_same_flags(hello.cluster_id, self.cluster_id).then_some(
                 if self.ancestry.former_clusters.is_empty() {
-                    "the members were bootstrapped from different data: restore all from the same backup, or import all from the same source, with the same bump, and with the same release and --value-compression flags"
+                    "the members were bootstrapped from different data: restore all from the same backup, or import all from the same source, with the same bump and cluster flags, and with the same release and --value-compression flags"
                 } else {
                     "this cluster was recovered, and the remote member belongs to another history: stop it, and add it again with an empty data directory and --initial-cluster-state=existing. If both were just restored, restore all members from the same backup instead, and with the same bump"
                 },

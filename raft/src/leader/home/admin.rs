@@ -22,6 +22,15 @@ impl HomeEvaluator {
         Ok(())
     }
 
+    /// Raises the revision of a restored cluster, and compacts there.
+    pub(super) fn bump(&mut self, revision: i64, notes: &mut Vec<Note>) -> Response {
+        tracing::info!(from = self.revision, to = revision, "raising the revision of the restored cluster");
+        (self.revision, self.compacted) = (revision, revision);
+        self.layout.sets.compact(revision);
+        notes.push(Note::Bump(revision));
+        Response::Done
+    }
+
     /// Raises an alarm. It is logged even if already active: once an operator has raised it, it no longer clears automatically.
     pub(super) fn raise_alarm(&mut self, alarm: Alarm, notes: &mut Vec<Note>) -> Response {
         self.alarms.insert(alarm);

@@ -106,7 +106,8 @@ impl HomeEvaluator {
     fn first_requests(&mut self) -> Vec<Internal> {
         let founds_sets =
             self.io.config.identity.replication_factor().is_some() && self.layout.sets.highest == FIRST_SET;
-        let mut requests = Vec::from_iter(founds_sets.then_some(Internal::CreateInitialSets));
+        let mut requests = Vec::from_iter(self.pending_bump().map(Internal::Bump));
+        requests.extend(founds_sets.then_some(Internal::CreateInitialSets));
         requests.extend(self.initial_members());
         if self.layout.groups.is_empty()
             && self.layout.retirements.highest == 0
@@ -115,6 +116,14 @@ impl HomeEvaluator {
             requests.push(Internal::CreateInitialGroups);
         }
         requests
+    }
+
+    /// The first revision of a restored cluster, unless that is logged already. The founders are in the same
+    /// batch, so a log with members has it.
+    fn pending_bump(&self) -> Option<i64> {
+        let (config, is_pending) = (&self.io.config, self.io.applied.member_ids().is_empty());
+        let pasts = config.identity.bump_above.iter().filter(|_| is_pending);
+        pasts.map(|past| past.next_revision((config.wall_clock)())).max()
     }
 
     /// Publishes whether this leader is a quorum by itself. Reads then depend on no other member.

@@ -56,7 +56,7 @@ impl HomeEvaluator {
         Ok(Response::Lease { id, ttl_seconds })
     }
 
-    /// Renews a lease. Responds with a time to live of 0 if there is no such lease.
+    /// Renews a lease. Responds with a time to live of 0 if there is no such lease, or its session has ended.
     pub(super) fn renew_lease(&mut self, id: i64, batch: &Building, notes: &mut Vec<Note>) -> Response {
         let Some(ttl_seconds) = self.lessor.renew(id, batch.lease_time_ms) else {
             return Response::Lease { id, ttl_seconds: 0 };

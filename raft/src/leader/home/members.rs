@@ -148,8 +148,10 @@ impl HomeEvaluator {
         prepared: &BTreeSet<u64>,
         notes: &mut Vec<Note>,
     ) -> Result<()> {
-        if let Some(added) = self.io.applied.member_ids().difference(prepared).next() {
-            return Err(Error::Version(format!("member {added:x} was added concurrently")));
+        let (applied, origin) = (&self.io.applied, &self.io.config.identity.origin);
+        let is_unprepared = |id: &u64| !prepared.contains(id) && !applied.is_unstarted_founder(origin, *id);
+        if let Some(added) = applied.member_ids().into_iter().find(is_unprepared) {
+            return Err(Error::Version(format!("member {added:x} was added or started concurrently")));
         }
         if version > self.io.applied.cluster_version() {
             notes.push(Note::ClusterVersion(version));

@@ -250,6 +250,7 @@ impl HomeEvaluator {
                 return Ok(());
             }
             Internal::CreateInitialSets => Ok(self.create_initial_sets(&mut notes)),
+            Internal::Bump(revision) => Ok(self.bump(revision, &mut notes)),
             Internal::AddFounder(member) => Ok(only_note(Note::MemberUpdate(member), &mut notes)),
             Internal::Fork(revision) => Ok(only_note(Note::fork(self.io.config.seed, revision), &mut notes)),
             Internal::RemoveLost(member) => Ok(self.remove_lost_member(member, &mut notes)),

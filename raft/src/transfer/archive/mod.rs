@@ -3,7 +3,7 @@
 //! The store is read as of its last flush. Later log entries are ignored, since it is unknown which of them
 //! were committed. Any revision from the compaction revision on can be restored into a new store, which gets:
 //! * the keys and history as of that revision;
-//! * the users and roles as of the end of the archive, and its lineage;
+//! * the users, roles and policies as of the end of the archive, and its lineage;
 //! * the leases that had keys at that revision, or that were granted by then and still exist at the end.
 //!
 //! A cluster with several replica sets is read from one store of each: see `sets`. Data directories are
@@ -23,8 +23,7 @@ use engine::batch::{Decoder, Item, Malformed};
 use engine::disk::Disk;
 use engine::{CompressionOptions, Direction, Engine, KeyMeta, KeyRange, Opened, Options, Space};
 
-use super::bump::{Bump, Past};
-use super::import::Import;
+use super::import::{FinishOptions, Import};
 use crate::consensus::StoredState;
 use crate::local::identity::Identity;
 use crate::read::GrantedLease;
@@ -282,40 +281,12 @@ impl Archive {
     /// [`Import`].
     ///
     /// # Errors
-    /// [`Error::Compacted`], [`Error::FutureRevision`], and [`Error::Storage`], after which `disk` has an
+    /// [`Error::Compacted`], [`Error::FutureRevision`]; those of [`Import`], after which `disk` has an
     /// incomplete store.
     pub fn restore(
         &self,
         revision: i64,
-        target: (Arc<dyn Disk>, Options, Identity),
-        told: &mut dyn FnMut(),
-    ) -> Result<i64> {
-        self.restore_bumped(revision, 0, target, told)
-    }
-
-    /// Restores like [`Archive::restore`], then raises the revision by `bump` and compacts to it; see
-    /// [`Import::finish_bumped`].
-    ///
-    /// # Errors
-    /// Those of [`Archive::restore`] and [`Import::finish_bumped`].
-    pub fn restore_bumped(
-        &self,
-        revision: i64,
-        bump: u64,
-        target: (Arc<dyn Disk>, Options, Identity),
-        told: &mut dyn FnMut(),
-    ) -> Result<i64> {
-        self.restore_with(revision, Bump::By(bump), target, told)
-    }
-
-    /// As [`Archive::restore_bumped`], for any kind of bump.
-    ///
-    /// # Errors
-    /// As [`Archive::restore_bumped`].
-    pub fn restore_with(
-        &self,
-        revision: i64,
-        bump: Bump,
+        finish: FinishOptions,
         (disk, options, identity): (Arc<dyn Disk>, Options, Identity),
         told: &mut dyn FnMut(),
     ) -> Result<i64> {
@@ -325,7 +296,6 @@ impl Archive {
         if revision > self.revision() {
             return Err(Error::FutureRevision);
         }
-        let bump = bump.amount(revision, Past::of(&self.stored.home))?;
         let compacted = self.stored.home.compacted.max(0);
         let (leases, accounts) = (self.leases(revision)?, self.stored.home.auth.accounts());
         let mut import = Import::begin(disk, options, identity, compacted, &leases, accounts)?
@@ -336,7 +306,7 @@ impl Archive {
             told();
             import.add(change)
         })?;
-        import.finish_bumped(bump)
+        import.finish(finish)
     }
 
     /// Up to `limit` keys from the start of `range`, as of `revision`.
@@ -533,7 +503,7 @@ mod tests {
             let change = ImportedChange { revision: Revision { main, sub: 0 }, pair, deleted: false };
             import.add(change).expect("taken in");
         }
-        import.finish().expect("ended");
+        import.finish(FinishOptions::default()).expect("ended");
         disk
     }
 
@@ -555,7 +525,7 @@ mod tests {
             assert_eq!((archive.oldest(), archive.revision()), (oldest, 9), "{why}");
             let keys = archive.keys(&KeyRange::all(), 9, 10).expect(why);
             assert_eq!(keys.iter().map(|pair| pair.mod_revision).collect::<Vec<_>>(), [8, 9], "{why}");
-            assert_eq!(archive.restore(9, target(), &mut || ()), Ok(9), "{why}");
+            assert_eq!(archive.restore(9, Default::default(), target(), &mut || ()), Ok(9), "{why}");
         }
     }
 
@@ -565,7 +535,7 @@ mod tests {
             let archive = Archive::open(filled(last), Options::default()).expect("opens");
             let target = target();
             let disk = Arc::clone(&target.0);
-            archive.restore(revision, target, &mut || ()).expect("restored");
+            archive.restore(revision, Default::default(), target, &mut || ()).expect("restored");
             Identity::load(&*disk).expect("read").expect("there").origin.cluster_id
         };
         let id = cluster("x", 9);

@@ -9,7 +9,6 @@ use engine::batch::Op;
 use engine::compression::{Compression, CompressionOptions, Compressor};
 
 use super::Import;
-use crate::local::require_format;
 use crate::state::{Auth, DictionaryNote, Effects};
 use crate::types::FormatVersion;
 
@@ -61,8 +60,7 @@ impl Import {
         let home = &mut self.stored.home;
         home.dictionaries.retire_in(&self.engine);
         if self.compressor.stats().stored_bytes > 0 || home.dictionaries.highest > 0 {
-            home.cluster_version = home.cluster_version.max(FormatVersion::V3);
-            require_format(&mut self.identity, FormatVersion::V3);
+            self.require_version(FormatVersion::V3);
         }
     }
 }

@@ -13,6 +13,7 @@
 //! The identity file is written last. Until then the directory is rejected at startup, whatever interrupted
 //! the import.
 //!
+//! * `finish` makes the store that of a new cluster: its revision, policies, version and ID.
 //! * `tail` replays the requests that the source had committed but not yet applied.
 //! * `unstarted` changes the member list before the first start.
 //! * `sets` limits each member's import to the keys of its own replica set.
@@ -21,6 +22,7 @@
 //! * `successor` keeps a cluster's configuration and compressed values, for a recovery.
 
 mod compression;
+mod finish;
 mod sets;
 mod sizes;
 mod successor;
@@ -37,24 +39,23 @@ use engine::compression::{Compression, CompressionOptions, Compressor};
 use engine::disk::Disk;
 use engine::{Applied, Engine, Options, Revision, Scratch, Space, Write};
 
-use super::bump::{Bump, Past};
 use super::loader::{LOAD_BYTES, Loader, append_entries, body_at, flush_steps, without_preallocation};
 use crate::consensus::{StoredState, founding};
-use crate::local::begins_with;
 use crate::local::identity::Identity;
 use crate::read::GrantedLease;
-use crate::state::{Auth, BodyAt, Effects, HomeState, Note, Predecessor, attachment};
+use crate::state::{Auth, BodyAt, Effects, HomeState, Note, attachment};
 use crate::types::auth::Accounts;
-use crate::types::request::{Alarm, KeyValue};
+use crate::types::request::KeyValue;
 use crate::types::{Error, HOME, Result};
 
+pub use finish::FinishOptions;
+use finish::Inherited;
+pub(super) use finish::bumped;
 pub use tail::{Asker, ImportTail, LoggedRequest};
 pub use unstarted::Unstarted;
 
 /// The term of all imported entries; the first leader's is higher.
 const TERM: u64 = 1;
-/// Highest revision that a bump may lead to; it leaves room for any number of writes.
-const BUMPED_REVISION_MAX: i64 = 1 << 62;
 
 /// A change of a key in the source store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,8 +76,7 @@ pub struct Import {
     engine: Engine,
     identity: Identity,
     stored: StoredState,
-    /// The source's lineage, which enters `stored` at the end.
-    lineage: Vec<Predecessor>,
+    inherited: Inherited,
     /// The checksum of the imported data: the log, and the changes that are not in it.
     checksum: Hasher,
     /// The revision of the last change added.
@@ -146,7 +146,7 @@ impl Import {
             engine,
             identity,
             stored,
-            lineage: Vec::new(),
+            inherited: Inherited::default(),
             checksum: Hasher::new(),
             last: Revision { main: 0, sub: 0 },
             changes: 0,
@@ -162,11 +162,6 @@ impl Import {
             frames: BTreeMap::new(),
             recent: BTreeMap::new(),
         }
-    }
-
-    /// Gives the new store the lineage of the store whose state is `source`.
-    pub(super) fn inherit(&mut self, source: &HomeState) {
-        self.lineage = source.inherited_lineage();
     }
 
     /// Declares that the source has at most one change of each key up to the compaction revision. Those then
@@ -261,74 +256,6 @@ impl Import {
         self.flush()?;
         self.last = Revision { main: self.stored.home.revision, sub: u32::MAX };
         Ok(self.stored.home.revision)
-    }
-
-    /// Completes the store: all data is durable, and a member can start on the directory.
-    ///
-    /// # Errors
-    /// [`Error::Storage`].
-    pub fn finish(mut self) -> Result<i64> {
-        self.end_changes()?;
-        if self.identity.origin.members.iter().any(|member| member.is_learner) {
-            // With its members in the state, the store is not `Unstarted`. Release 26b16b3 would make all
-            // members of such a store voters.
-            for member in &self.identity.origin.members {
-                self.batch.note(&Note::MemberUpdate(member.clone()).encode());
-            }
-            self.end_batch()?;
-        }
-        self.end_compression();
-        // The checksum covers leases, users and roles. It omits the `imported` mark and the lineage, so that
-        // earlier releases derive the same cluster ID.
-        self.checksum.update(&self.stored.encode());
-        self.stored.home.imported = true;
-        self.stored.home.predecessors = std::mem::take(&mut self.lineage);
-        self.flush()?;
-        self.engine.rewrite_manifest()?;
-        self.engine.log().note_end()?;
-        begins_with(&mut self.identity.origin, self.checksum.clone().finalize());
-        self.identity.store(&*self.disk)?;
-        Ok(self.stored.home.revision)
-    }
-
-    /// Completes the store of a cluster's only member, which continues with the same data and cluster ID. The
-    /// member is recorded in the state, so the store does not count as [`Unstarted`].
-    pub(crate) fn finish_as_same_member(mut self, alarms: &[Alarm]) -> Result<()> {
-        self.end_changes()?;
-        let members = self.identity.origin.members.iter().cloned().map(Note::MemberUpdate);
-        for note in members.chain(alarms.iter().copied().map(Note::AlarmRaise)) {
-            self.batch.note(&note.encode());
-        }
-        self.settle()?;
-        self.engine.rewrite_manifest()?;
-        self.engine.log().note_end()?;
-        self.identity.store(&*self.disk)
-    }
-
-    /// As [`Import::finish`], after raising the revision by `bump` and compacting to it, as etcdutl's
-    /// `--bump-revision` with `--mark-compacted` does. Keys keep their revisions. A `bump` of 0 changes
-    /// nothing.
-    ///
-    /// # Errors
-    /// [`Error::Malformed`] if the revision would exceed 2^62; [`Error::Storage`].
-    pub fn finish_bumped(self, bump: u64) -> Result<i64> {
-        self.finish_with(Bump::By(bump))
-    }
-
-    /// As [`Import::finish_bumped`], for any kind of bump.
-    ///
-    /// # Errors
-    /// As [`Import::finish_bumped`].
-    pub fn finish_with(mut self, bump: Bump) -> Result<i64> {
-        if bump != Bump::By(0) {
-            self.end_changes()?;
-            let home = &mut self.stored.home;
-            home.compacted = bumped(home.revision, bump.amount(home.revision, Past::of(home))?)?;
-            // Revisions are counted along the log, so the history starts again after the gap.
-            home.history.clear();
-            self.begin_history()?;
-        }
-        self.finish()
     }
 
     /// Writes the buffered changes, so that the engine has them all.
@@ -509,12 +436,4 @@ impl Import {
         let applied = Applied { revision: home.revision, groups: BTreeMap::from([(HOME, home.index)]) };
         Ok(flush_steps(&self.engine, applied, self.stored.encode()).collect::<engine::Result<()>>()?)
     }
-}
-
-/// `revision` plus `bump`.
-pub(super) fn bumped(revision: i64, bump: u64) -> Result<i64> {
-    let bumped = revision.checked_add_unsigned(bump).filter(|bumped| *bumped <= BUMPED_REVISION_MAX);
-    bumped.ok_or_else(|| {
-        Error::Malformed(format!("revision {revision} plus {bump} exceeds {BUMPED_REVISION_MAX}"))
-    })
 }

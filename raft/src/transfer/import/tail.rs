@@ -18,7 +18,6 @@ use super::Import;
 use crate::eval::{Changed, Context, EngineView, Layered, Overlay, Permit, View, attached_keys, evaluate};
 use crate::read::{GrantedLease, PastChange, next_rows, past_change};
 use crate::state::{Auth, Leases, Note, TTL_SECONDS_MAX};
-use crate::transfer::Bump;
 use crate::transfer::loader::LOAD_BYTES;
 use crate::types::auth::{Access, AuthChange, Caller};
 use crate::types::request::{DeleteRange, LeaseGrant, Put, Txn};
@@ -180,27 +179,10 @@ impl ImportTail {
     /// Applies the pending batch, and completes the store; see [`Import::finish`].
     ///
     /// # Errors
-    /// [`Error::Storage`].
-    pub fn finish(self) -> Result<i64> {
-        self.finish_bumped(0)
-    }
-
-    /// Applies the pending batch, raises the revision by `bump`, and completes the store; see
-    /// [`Import::finish_bumped`].
-    ///
-    /// # Errors
-    /// As [`Import::finish_bumped`].
-    pub fn finish_bumped(self, bump: u64) -> Result<i64> {
-        self.finish_with(Bump::By(bump))
-    }
-
-    /// As [`ImportTail::finish_bumped`], for any kind of bump.
-    ///
-    /// # Errors
-    /// As [`Import::finish_bumped`].
-    pub fn finish_with(mut self, bump: Bump) -> Result<i64> {
+    /// As [`Import::finish`].
+    pub fn finish(mut self, options: super::FinishOptions) -> Result<i64> {
         self.settle()?;
-        self.import.finish_with(bump)
+        self.import.finish(options)
     }
 
     fn write(&mut self, asker: &Asker, write: &Write) -> Result<()> {

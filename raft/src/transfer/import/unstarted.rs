@@ -15,9 +15,9 @@ use crc32fast::Hasher;
 use engine::Opened;
 use sorted::internal::DynSort as _;
 
+use super::finish::derive_cluster_id;
 use super::{Import, TERM};
 use crate::consensus::StoredState;
-use crate::local::begins_with;
 use crate::local::identity::{Identity, Origin};
 use crate::types::{HOME, Result};
 
@@ -68,7 +68,7 @@ impl Unstarted {
         let mut checksum = Hasher::new();
         checksum.update(&identity.origin.cluster_id.to_le_bytes());
         identity.origin = Origin { division: identity.origin.division.clone(), ..origin };
-        begins_with(&mut identity.origin, checksum.finalize());
+        derive_cluster_id(&mut identity.origin, &self.0.stored.home.source, checksum.finalize());
         identity.store(&*self.0.disk)?;
         self.complete()
     }
@@ -120,7 +120,7 @@ mod tests {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
         let (identity, accounts) = (Identity::new(origin(&[9]), 1), crate::types::auth::Accounts::default());
         let import = Import::begin(Arc::clone(&disk), Options::default(), identity, 0, &[], accounts);
-        import.unwrap().finish().unwrap();
+        import.unwrap().finish(Default::default()).unwrap();
         disk
     }
 

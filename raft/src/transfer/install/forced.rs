@@ -17,7 +17,7 @@ use super::{PAUSE, files};
 use crate::consensus::Voters;
 use crate::local::{Identity, Lineage, Versions};
 use crate::types::request::Member;
-use crate::types::{Boxed, Dialer, HOME, Result, boxed, build_of, is_majority};
+use crate::types::{Boxed, Dialer, HOME, Result, boxed, is_majority};
 
 /// Number of election timeouts for which peers are polled, so that one failed connection does not make the
 /// cluster appear down.
@@ -34,7 +34,7 @@ pub async fn is_force_outdated(
     election_ms: u64,
     listed: &[Member],
 ) -> Result<bool> {
-    Versions::open(&**disk, build_of(&dialer))?;
+    Versions::open(&**disk, dialer.build())?;
     match StoppedMember::read(disk).await?.filter(StoppedMember::had_force_flag) {
         Some(member) => member.has_running_cluster(dialer, election_ms, listed).await,
         None => Ok(false),
@@ -154,7 +154,7 @@ impl StoppedMember {
     /// As [`StoppedMember::read`].
     pub async fn survey(self, dialer: Dialer, election_ms: u64, listed: &[Member]) -> Result<PeerSurvey> {
         let StoppedMember { disk, identity, lineage, old } = self;
-        let versions = Versions::open(&*disk, build_of(&dialer))?;
+        let versions = Versions::open(&*disk, dialer.build())?;
         let mut directory = Directory::default();
         directory.learn(old.inventory.members.clone(), old.inventory.departed.iter().copied());
         directory.learn_urls(identity.origin.member_id, listed);

@@ -27,7 +27,7 @@ use crate::local::{COPY_SUFFIX, DIVERGED_SUFFIX, Lineage, Versions, record_set, 
 use crate::replica::Replacement;
 use crate::state::HomeState;
 use crate::types::request::Member;
-use crate::types::{Boxed, Dialer, Error, HOME, Result, boxed, build_of};
+use crate::types::{Boxed, Dialer, Error, HOME, Result, boxed};
 
 /// Pause after an attempt that has filled the disk.
 const PAUSE_WITHOUT_SPACE: Duration = Duration::from_secs(5);
@@ -96,7 +96,7 @@ impl Rebuild {
         listed: &'a [Member],
     ) -> Boxed<'a, Result<Rebuild>> {
         boxed(async move {
-            let versions = Versions::open(&*disk, build_of(&dialer))?;
+            let versions = Versions::open(&*disk, dialer.build())?;
             let identity = Identity::load(&*disk)?.unwrap_or_else(|| identity.clone());
             let mut directory = Directory::default();
             let (stage, old) = match (Plan::load(&*disk)?, Mark::load(&*disk)?) {

@@ -25,8 +25,7 @@ use std::sync::Arc;
 use engine::disk::Disk;
 use engine::{CompressionOptions, Options, Revision, Scavenged};
 
-use super::bump::{Bump, Past};
-use super::import::{Import, ImportedChange};
+use super::import::{FinishOptions, Import, ImportedChange};
 use super::install::{Stores, stores};
 use crate::consensus::StoredState;
 use crate::local::CommitFile;
@@ -131,33 +130,26 @@ impl Salvage {
         Ok(Salvage(replay))
     }
 
-    /// Writes a new store without history into an empty directory. `bump` is as in [`Import::finish_bumped`],
-    /// and `set_quota_bytes` as in [`Import::with_set_quota`]. `progress` receives the number of keys
-    /// written.
+    /// Whether the new store would serve without authentication, although the lost data may have enabled it.
+    #[must_use]
+    pub fn may_lose_auth(&self) -> bool {
+        let (accounts, report) = (self.0.home.auth.accounts(), &self.0.report);
+        // Authentication cannot be enabled without that user.
+        let has_root = accounts.users.iter().any(|user| user.name == "root");
+        !accounts.enabled && (report.is_state_lost || report.is_state_incomplete && has_root)
+    }
+
+    /// Writes a new store without history into an empty directory. `set_quota_bytes` is as in
+    /// [`Import::with_set_quota`]. `progress` receives the number of keys written.
     ///
     /// # Errors
     /// Those of [`Import`].
     pub fn write(
         self,
-        target: (Arc<dyn Disk>, Options, Identity),
-        compression: CompressionOptions,
-        set_quota_bytes: i64,
-        bump: u64,
-        progress: &mut dyn FnMut(u64),
-    ) -> Result<Salvaged> {
-        self.write_with(target, compression, set_quota_bytes, Bump::By(bump), progress)
-    }
-
-    /// As [`Salvage::write`], for any kind of bump.
-    ///
-    /// # Errors
-    /// Those of [`Import`].
-    pub fn write_with(
-        self,
         (disk, options, identity): (Arc<dyn Disk>, Options, Identity),
         compression: CompressionOptions,
         set_quota_bytes: i64,
-        bump: Bump,
+        finish: FinishOptions,
         progress: &mut dyn FnMut(u64),
     ) -> Result<Salvaged> {
         let Replay { mut entries, index, mut home, rows, holes, mut report, mut revision, .. } = self.0;
@@ -208,8 +200,7 @@ impl Salvage {
             report.keys += 1;
             progress(report.keys);
         }
-        let past = Past { highest: revision, ..Past::of(&home) };
-        report.revision = import.finish_bumped(bump.amount(revision, past)?)?;
+        report.revision = import.finish(finish)?;
         report.lost_values.sort();
         report.possibly_stale.sort();
         Ok(report)

@@ -47,7 +47,7 @@ struct Overlap {
 pub(super) struct Replay {
     pub(super) entries: Entries,
     pub(super) index: ScavengedIndex,
-    /// The replicated state. The replay updates only its leases, accounts, ranges and sets; its `index` stays
+    /// The replicated state. The replay updates only its time, leases, accounts, policies, ranges and sets; its `index` stays
     /// at the last flush.
     pub(super) home: HomeState,
     pub(super) rows: Rows,
@@ -213,6 +213,7 @@ impl Replay {
 
     fn apply_home(&mut self, index: u64, mut batch: Decoder) -> Result<()> {
         let (mut ops, mut slice, failed) = (Vec::new(), None, malformed((HOME, index)));
+        self.home.wall_time_ms = self.home.wall_time_ms.max(batch.header().wall_time_ms);
         while let Some(item) = batch.next_stored(&mut ops).map_err(failed)? {
             let Item::Note(bytes) = item else {
                 self.apply_txn((HOME, index), &ops);
@@ -227,6 +228,9 @@ impl Replay {
                     self.parts.extend(ops.iter().map(|it| (index, it.op.key.clone())));
                 }
                 Note::PartsEnd { first, .. } => self.end_parts(first),
+                // Revisions cannot be counted back across it.
+                Note::Bump(_) if self.restart_overlap() => {}
+                Note::Bump(revision) => self.revision = self.revision.max(revision),
                 Note::Cuts(cuts) => cuts.iter().try_for_each(|cut| self.apply_cut(cut, slice.as_deref()))?,
                 Note::Set(SetNote::Slice(found)) => slice = Some(found),
                 Note::Dictionary(note) => {
@@ -254,6 +258,8 @@ impl Replay {
             Note::LeaseGrant { id, ttl_seconds } => home.leases.start(id, ttl_seconds, 0),
             Note::LeaseRevoke { id } => _ = home.leases.end(id),
             Note::Auth(change) => self.report.is_state_incomplete |= home.auth.apply(&change).is_err(),
+            Note::Policy(policy) => home.policy = Some(policy),
+            Note::RangePolicy(policy) => home.ranges.automatic.set_policy(policy),
             Note::Assign { start, end, group } => home.ranges.assign(&KeyRange { start, end }, group),
             Note::Set(note @ (SetNote::Add(_) | SetNote::Remove(_) | SetNote::Group { .. })) => {
                 home.sets.apply(&note, self.revision);

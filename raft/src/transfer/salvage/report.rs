@@ -12,7 +12,7 @@ use crate::types::sets::SetId;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Salvaged {
-    /// The revision of the new store, at which it is compacted.
+    /// The revision of the new store, before a bump by its first leader.
     pub revision: i64,
     /// Number of keys in the new store.
     pub keys: u64,

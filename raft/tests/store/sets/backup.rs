@@ -73,7 +73,9 @@ async fn checkpoints_on_either_side_of_a_move_are_one_store() {
         assert_eq!((archive.oldest(), archive.revision()), (oldest, 13), "{why}");
         assert_eq!(archive.keys(&KeyRange::all(), 13, 4).expect(why), wanted[..4], "{why}");
         let disk = MemoryDisk::new();
-        archive.restore(13, (Arc::new(disk.clone()), small(), config().identity), &mut || ()).expect(why);
+        archive
+            .restore(13, Default::default(), (Arc::new(disk.clone()), small(), config().identity), &mut || ())
+            .expect(why);
         let single = Server::open(&disk).await;
         assert_eq!(
             (&keys(&single.store, 9).await, &keys(&single.store, 0).await),
@@ -104,7 +106,7 @@ async fn all_founders_refuse_a_restore_that_overfills_one_set() {
         let restore = |quota_bytes| {
             let target = (Arc::new(MemoryDisk::new()) as Arc<dyn Disk>, small(), cluster.identity(member));
             let archive = open(&[&parts[0], &parts[1]]).expect("one store").with_set_quota(quota_bytes);
-            archive.restore(14, target, &mut || ())
+            archive.restore(14, Default::default(), target, &mut || ())
         };
         let reason = refusal(restore(600));
         assert!(reason.starts_with("replica set 1 would store about 699 bytes"), "member {member}: {reason}");
@@ -126,7 +128,7 @@ async fn a_restore_into_other_sets_gives_each_its_keys_and_keeps_the_leases() {
     restored.replication_factor = Some(3);
     let restore = |member: u64, revision, disk: &MemoryDisk| {
         let target = (Arc::new(disk.clone()) as Arc<dyn Disk>, small(), restored.identity(member));
-        assert_eq!(archive.restore(revision, target, &mut || ()), Ok(revision));
+        assert_eq!(archive.restore(revision, Default::default(), target, &mut || ()), Ok(revision));
         Identity::load(disk).expect("read").expect("written").origin.cluster_id
     };
     let ids: Vec<u64> = (1..).zip(&restored.disks).map(|(member, disk)| restore(member, 13, disk)).collect();

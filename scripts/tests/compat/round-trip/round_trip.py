@@ -56,7 +56,7 @@ class Round:
         migrated.stop(signal.SIGKILL)
         source = Cluster(self.processes, "source", self.keelson, self.port + 8, 3)
         target = Cluster(self.processes, "target", str(self.peers / kind) if kind == "etcd" else self.keelson, self.port + 14, 3)
-        imports = [self.keelson, "import", "--from", snapshot]
+        imports = [self.keelson, "import", "--from", snapshot, "--bump-revision=0"]
         restores = [str(self.peers / "etcdutl"), "snapshot", "restore", snapshot] if kind == "etcd" else imports
         for n in range(3):
             self.processes.run("import", imports + source.identity(n))

@@ -36,6 +36,9 @@ use making::{Answer, make};
 /// Maximum number of messages queued for the client.
 const WAITING_MAX: usize = 8;
 
+/// The key in the bucket `meta` that has the policies as JSON, unless both are the default. etcd ignores it.
+pub(crate) const POLICIES_KEY: &str = "keelsonPolicies";
+
 /// The messages of a snapshot.
 pub(super) type Blobs = BoxStream<'static, Result<SnapshotResponse, Status>>;
 
@@ -138,6 +141,9 @@ fn buckets(whole: &WholeRead) -> Vec<Bucket> {
         put_stored_key(Revision { main: whole.history.compacted(), sub: 0 }, false, &mut compacted);
         meta.push(item("finishedCompactRev", compacted.clone()));
         meta.push(item("scheduledCompactRev", compacted));
+    }
+    if whole.policies != raft::Policies::default() {
+        meta.push(item(POLICIES_KEY, serde_json::to_vec(&whole.policies).expect("plain data")));
     }
     let downgrade = json!({ "target-version": "", "enabled": false });
     let by_key = |name, mut items: Vec<(Vec<u8>, Vec<u8>)>| {

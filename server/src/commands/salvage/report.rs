@@ -43,8 +43,8 @@ pub(super) fn text(report: &Salvaged, directory: &Path) -> String {
         let loss = if report.is_state_lost { "may be lost" } else { "may lack later changes" };
         let state = if report.is_auth_enabled { "enabled" } else { "DISABLED" };
         lines.push(format!(
-            "WARNING: the authentication state {loss}. Authentication is {state} in the new directory; check users, roles and \
-             passwords before clients connect"
+            "WARNING: the authentication state {loss}. Authentication is {state} in the new directory; check users, roles, \
+             passwords and policies before clients connect"
         ));
     }
     let Salvaged { keys, leases, users, roles, revision, .. } = report;

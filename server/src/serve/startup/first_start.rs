@@ -8,7 +8,7 @@
 //! | several members | another cluster, or another member of the same cluster | rejected |
 //! | any members | joining another cluster, or nothing valid | rejected |
 //!
-//! Later starts ignore these flags, as etcd does. So does the first start of a member that has already run as
+//! Later starts ignore these flags, as etcd does, except in [`check_alone`]. So does the first start of a member that has already run as
 //! etcd under the same peer URLs: its `--initial-cluster` is outdated if members were added or removed since.
 
 use std::sync::Arc;
@@ -25,6 +25,7 @@ use crate::config::Config;
 use crate::data_dir::{ETCD_SOURCE, JOINING, REBUILD};
 use crate::errors::ServeError;
 use crate::settings::Settings;
+use crate::tools::import::in_place;
 
 /// The default of `--initial-advertise-peer-urls`.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
@@ -47,10 +48,13 @@ pub(super) fn adopted_by_etcd_data(
 pub(crate) fn describe(config: &Config, settings: &mut Settings) {
     // Errors are reported when the store is opened.
     let disk = DirDisk::open_unlocked(&settings.data_dir).ok();
-    if let Some(identity) = disk.and_then(|disk| Identity::load(&disk).ok().flatten()) {
+    if let Some(disk) = disk
+        && let Ok(Some(identity)) = Identity::load(&disk)
+    {
         // An import in place has compared the flags already. A member that copies a store needs their peer
-        // URLs.
+        // URLs, and `check_alone` their number.
         let is_checked = settings.data_dir.join(ETCD_SOURCE).exists()
+            && !(identity.origin.members.len() == 1 && in_place::was_restored(&disk))
             && ![JOINING, REBUILD].iter().any(|name| settings.data_dir.join(name).exists());
         settings.bootstrap = if is_checked {
             Ok(identity.origin)
@@ -95,17 +99,29 @@ pub(crate) fn check(
     Ok((Engine::open(disk, options.clone()).map_err(ServeError::Open)?, identity))
 }
 
-/// Warns if this member has always been a cluster by itself, although the flags list several.
-pub(crate) fn warn_if_alone(settings: &Settings, store: &raft::Store) {
+/// Checks a member that has always been a cluster by itself, although the flags list several. If it was
+/// restored, the others were probably restored too, and each would serve its own copy.
+///
+/// # Errors
+/// [`ServeError::Config`] for a restored member. Any other only gets a warning, since etcd starts with it.
+pub(crate) fn check_alone(settings: &Settings, store: &raft::Store) -> Result<(), ServeError> {
     let listed = settings.bootstrap.as_ref().map_or(0, |origin| origin.members.len());
-    if is_alone_by_mistake(listed, store.was_always_alone()) {
-        tracing::warn!(
-            listed,
-            "this member is a single-member cluster, and --initial-cluster is ignored after the first \
-             start; if the other members serve restored copies, they will diverge: restore all again, or \
-             add them with `etcdctl member add`"
-        );
+    if !is_alone_by_mistake(listed, store.was_always_alone()) {
+        return Ok(());
     }
+    if store.was_imported() {
+        return Err(ServeError::Config(format!(
+            "--initial-cluster lists {listed} members, but this restored or imported directory has already run as a cluster of one. \
+             Restore every member again, and start them with these flags. To keep this member's data instead, start it with only \
+             itself in --initial-cluster, and add the others with `etcdctl member add` and empty directories"
+        )));
+    }
+    tracing::warn!(
+        listed,
+        "this member is a single-member cluster, and --initial-cluster is ignored after the first start; add the others with \
+         `etcdctl member add`"
+    );
+    Ok(())
 }
 
 /// The cluster that the flags describe. Anything that they do not specify is taken from `stored`: etcd's own

@@ -39,7 +39,7 @@ pub(super) async fn write(
     told: &mut dyn FnMut(Progress),
 ) -> Result<u64> {
     let fill = move |target| {
-        archive.restore(archive.revision(), target, &mut || ())?;
+        archive.restore(archive.revision(), Default::default(), target, &mut || ())?;
         Ok((archive.oldest()..=archive.revision(), ()))
     };
     Ok(write_with(fill, backup, catalogue, how, told).await?.0)

@@ -26,7 +26,7 @@ static FILES: LazyLock<Vec<(String, String, Vec<u8>)>> = LazyLock::new(|| {
     (options.log.segment_bytes, options.log.reserve_bytes) = (64 << 10, 0);
     let identity = Identity::new(Origin::alone(7 << 32, Member { id: 1, ..Member::default() }), 1);
     let import = Import::begin(Arc::new(disk.clone()), options, identity, 0, &[], Accounts::default());
-    import.and_then(Import::finish).expect("an empty store");
+    import.and_then(|it| it.finish(Default::default())).expect("an empty store");
     let read = |(number, name): (usize, String)| {
         let file = disk.open(&name).expect("it was listed");
         let mut bytes = vec![0; file.len().expect("in memory") as usize];

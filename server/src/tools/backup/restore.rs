@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use raft::{Archive, Bump};
+use raft::{Archive, Bump, FinishOptions, Past};
 
 use super::catalogue::Catalogue;
 use super::entry::{Backup, timestamp};
@@ -13,8 +13,6 @@ use crate::errors::ServeError;
 use crate::settings::Settings;
 use crate::util::clock;
 
-/// The default revision bump when an [offline](Backup::offline) backup is restored.
-pub const OFFLINE_BUMP: u64 = 1_000_000_000;
 /// Number of restored changes between two progress reports.
 const TOLD_EVERY: u64 = 10_000;
 
@@ -33,79 +31,28 @@ pub enum At {
 /// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
-    /// The newest revision of the new store.
+    /// The revision of the new store, before a bump by its first leader.
     pub revision: i64,
     /// The number of changes that were written.
     pub changes: u64,
     /// The time of the backup that was restored.
     pub from: String,
+    /// The value of `--at` that gives the other members of a cluster the same data.
+    pub point: String,
 }
 
-/// Creates the data directory of `settings` from the backups in `folder`. `told` periodically receives the
-/// number of changes written. The revision of an offline backup is bumped by [`OFFLINE_BUMP`].
+/// Creates the data directory of `settings` from the backups in `catalogue`. [`Bump::AtStart`] exceeds the
+/// revisions of all of them. `told` periodically receives the number of changes written.
 ///
 /// # Errors
 /// [`BackupError`]. A directory that already has a store is rejected. Partial output is removed.
-pub fn restore(folder: &Path, at: At, settings: &Settings, told: &mut dyn FnMut(u64)) -> Result<Restored> {
-    restore_from(&Catalogue::open_read_only(folder)?, at, None, settings, told)
-}
-
-/// Restores a backup like [`restore`], then raises the revision by `bump` and compacts to it, unless `bump`
-/// is 0.
-///
-/// # Errors
-/// As [`restore`].
-pub fn restore_bumped(
-    folder: &Path,
+pub fn restore(
+    catalogue: &Catalogue,
     at: At,
-    bump: u64,
+    mut bump: Bump,
     settings: &Settings,
     told: &mut dyn FnMut(u64),
 ) -> Result<Restored> {
-    restore_from(&Catalogue::open_read_only(folder)?, at, Some(bump), settings, told)
-}
-
-/// Restores a backup like [`restore_bumped`], from an open catalogue, which may have
-/// [identities](Catalogue::with_identities). If `bump` is `None`, the default of [`restore`] applies.
-///
-/// # Errors
-/// As [`restore`].
-pub fn restore_from(
-    catalogue: &Catalogue,
-    at: At,
-    bump: Option<u64>,
-    settings: &Settings,
-    told: &mut dyn FnMut(u64),
-) -> Result<Restored> {
-    Ok(restore_member(catalogue, at, bump, settings, told)?.0)
-}
-
-/// Restores a backup like [`restore_from`], and also returns the value of `--at` that gives the other members
-/// of a cluster the same data.
-///
-/// # Errors
-/// As [`restore`].
-pub fn restore_member(
-    catalogue: &Catalogue,
-    at: At,
-    bump: Option<u64>,
-    settings: &Settings,
-    told: &mut dyn FnMut(u64),
-) -> Result<(Restored, String)> {
-    restore_member_with(catalogue, at, bump.map(Bump::By), settings, told)
-}
-
-/// As [`restore_member`], for any kind of bump.
-///
-/// # Errors
-/// As [`restore`].
-pub fn restore_member_with(
-    catalogue: &Catalogue,
-    at: At,
-    bump: Option<Bump>,
-    settings: &Settings,
-    told: &mut dyn FnMut(u64),
-) -> Result<(Restored, String)> {
     let scratch = scratch(&settings.data_dir);
     let (mut backup, mut archive, revision) = catalogue.find_moment(at, &scratch)?;
     // Members form a cluster only from the same backup. So a time takes the one that its revision does, if
@@ -113,7 +60,6 @@ pub fn restore_member_with(
     let by_revision = catalogue.find_revision(revision);
     if let (At::Time(_), Some(other)) = (at, by_revision)
         && other != backup
-        && catalogue.default_bump(other) == catalogue.default_bump(backup)
         && let Ok(opened) = catalogue.fetch_archive(other, &scratch)
         && opened.agrees_with(&archive, revision) == Ok(true)
     {
@@ -121,7 +67,12 @@ pub fn restore_member_with(
     }
     let point =
         if by_revision == Some(backup) { revision.to_string() } else { backup.restore_point(revision) };
-    let bump = bump.unwrap_or_else(|| Bump::By(catalogue.default_bump(backup)));
+    if let Bump::AtStart(other) = &mut bump {
+        let highest = catalogue.backups().iter().max_by_key(|it| it.revision);
+        *other =
+            highest.map(|it| Past { highest: it.revision, last_write_ms: it.changed_ms, recovery: None });
+    }
+    let finish = FinishOptions { source_cluster_id: backup.cluster_id, ..settings.finish_options(bump) };
     let from = backup.time();
     let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
     let identity = settings.new_identity(origin, clock::seed())?;
@@ -137,12 +88,12 @@ pub fn restore_member_with(
     };
     let target = (Arc::clone(&disk) as Arc<dyn engine::disk::Disk>, options, identity);
     let archive = archive.compressing(settings.dialer.compression()).with_set_quota(settings.quota_bytes);
-    let restored = archive.restore_with(revision, bump, target, &mut count).and_then(|revision| {
+    let restored = archive.restore(revision, finish, target, &mut count).and_then(|revision| {
         finish_new(&disk).map_err(|error| raft::Error::Storage(error.to_string()))?;
         Ok(revision)
     });
     match restored {
-        Ok(revision) => Ok((Restored { revision, changes, from }, point)),
+        Ok(revision) => Ok(Restored { revision, changes, from, point }),
         Err(error) => {
             // If this fails, the directory stays marked as unfinished, and is rejected as such.
             _ = clear(&settings.data_dir);
@@ -214,14 +165,6 @@ impl Catalogue {
         let confirmed = all.iter().rev().filter(|it| !it.standing.is_stale).map(|it| it.backup);
         let confirmed = confirmed.take_while(|backup| backup.confirmed.is_some());
         confirmed.filter(|backup| backup.revision > revision).last().or(Some(last))
-    }
-
-    /// The default revision bump: `OFFLINE_BUMP` for an offline backup, or for one that is restored in place
-    /// of a stale offline one; otherwise 0.
-    fn default_bump(&self, backup: &Backup) -> u64 {
-        let replaces_offline =
-            self.stale_last().is_some_and(|(last, newest)| last.offline.is_some() && newest == backup);
-        if backup.offline.is_some() || replaces_offline { OFFLINE_BUMP } else { 0 }
     }
 
     pub(super) fn no_moment(&self, what: &str) -> BackupError {

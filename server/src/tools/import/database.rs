@@ -6,11 +6,11 @@ use engine::Revision;
 use prost::Message as _;
 use raft::auth::{Accounts, RoleRecord, UserRecord};
 use raft::request::{KeyValue, Member};
-use raft::{GrantedLease, ImportedChange};
+use raft::{GrantedLease, ImportedChange, Policies};
 use serde::Deserialize;
 use sorted::internal::VecSet;
 
-use crate::api::{StoredLease, permission_of};
+use crate::api::{POLICIES_KEY, StoredLease, permission_of};
 use crate::bolt::{Items, ReadError, Reader};
 use crate::protocol::pb::{authpb, etcdserverpb, mvccpb};
 
@@ -184,6 +184,16 @@ impl Database {
             leases.push(GrantedLease { id, ttl_seconds: ttl, left_seconds });
         }
         Ok(leases)
+    }
+
+    /// The policies in a snapshot of Keelson.
+    pub(super) fn policies(&self) -> Result<Policies> {
+        let Some(json) = self.fact(POLICIES_KEY)? else { return Ok(Policies::default()) };
+        let is_valid = |it: &Policies| {
+            it.admission.iter().all(|it| it.check().is_ok()) && it.ranges.iter().all(|it| it.check().is_ok())
+        };
+        let policies = serde_json::from_slice(&json).ok().filter(is_valid);
+        policies.ok_or(ReadError::Foreign("invalid policies, possibly from a newer version of Keelson"))
     }
 
     /// Users and roles, and whether authentication is enabled.

@@ -156,7 +156,8 @@ impl EtcdMember {
     /// From the disk.
     pub(crate) fn record(&self, disk: &DirDisk, chosen: Option<EntryId>) -> Result<(), ServeError> {
         let database = Fingerprint::of(&self.data_dir).map_err(|error| failed(&self.data_dir, &error))?;
-        Ok(sealed_json::store(disk, ETCD_SOURCE, &database.map(|database| Record { database, chosen }))?)
+        let record = database.map(|database| Record { database, chosen, was_restored: self.is_untouched });
+        Ok(sealed_json::store(disk, ETCD_SOURCE, &record)?)
     }
 
     /// Imports the database and the whole WAL into `disk`.
@@ -191,6 +192,11 @@ pub(crate) fn chosen(disk: &dyn Disk) -> Result<Option<EntryId>, ServeError> {
     Ok(Record::load(disk)?.and_then(|record| record.chosen))
 }
 
+/// Whether the store on `disk` is known to be imported from a directory that `etcdutl` had just restored.
+pub(crate) fn was_restored(disk: &dyn Disk) -> bool {
+    matches!(Record::load(disk), Ok(Some(Record { was_restored: true, .. })))
+}
+
 /// The content of the file [`ETCD_SOURCE`], which records the state of the etcd data that was imported.
 #[derive(Serialize, Deserialize)]
 struct Record {
@@ -198,6 +204,9 @@ struct Record {
     database: Fingerprint,
     #[serde(skip_serializing_if = "Option::is_none")]
     chosen: Option<EntryId>,
+    /// Whether `etcdutl` had just restored the directory.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    was_restored: bool,
 }
 
 impl Record {

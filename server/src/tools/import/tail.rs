@@ -139,7 +139,9 @@ impl Tail {
                 }
                 Meaning::Requests(asker, requests) => {
                     if alarms.iter().any(|(_, kind)| *kind == AlarmType::Corrupt as i32) {
-                        return Err(unsure("blocked by a CORRUPT alarm (use a member with intact data)"));
+                        return Err(unsure(
+                            "blocked by a CORRUPT alarm (use a member with intact data, or disarm the alarm of a migration)",
+                        ));
                     }
                     let is_full = alarms.iter().any(|(_, kind)| *kind == AlarmType::Nospace as i32);
                     for request in requests.into_iter().filter(|request| !is_full || !needs_space(request)) {

@@ -34,6 +34,7 @@ pub(super) struct Migration<'a> {
     accounts: Accounts,
     /// The newest marker of `--bump-revision` in the source; see [`Keys::bump_marker`].
     bump_marker: Option<Revision>,
+    finish: raft::FinishOptions,
 }
 
 impl<'a> Migration<'a> {
@@ -56,7 +57,8 @@ impl<'a> Migration<'a> {
         drop(database);
         copy::empty(disk)?;
         follower.skip_to(import.settle()?);
-        let mut migration = Migration { source, follower, held: Vec::new(), accounts, bump_marker };
+        let finish = settings.finish_options(raft::Bump::By(0));
+        let mut migration = Migration { source, follower, held: Vec::new(), accounts, bump_marker, finish };
 
         accounts::check(source, &migration.accounts).await?;
         let (ids, _) = leases::list(source).await?;
@@ -132,7 +134,7 @@ impl<'a> Migration<'a> {
                 && self.written_since(revision).await?.is_none()
             {
                 store.set_leases(&leases)?;
-                store.finish()?;
+                store.finish(self.finish)?;
                 if let Some(now) = self.written_since(revision).await? {
                     return Err(MigrateError::Store(format!(
                         "the source was written to after the cutover at revision {revision}, and is now at revision {now}, so the copy \

@@ -13,11 +13,11 @@ use crate::errors::ServeError;
 use crate::settings::Settings;
 use crate::tools::import::store_dir;
 
-/// Writes what [`super::run_with`] would make of `survivor` and `others` into the new directory `target`. The
+/// Writes what [`super::run`] would make of `survivor` and `others` into the new directory `target`. The
 /// old members and their backup location reject the result, and it does not stop them. Blocks on the disk.
 ///
 /// # Errors
-/// As [`super::run_with`], and if `target` is not empty. No store is left in it then.
+/// As [`super::run`], and if `target` is not empty. No store is left in it then.
 pub fn rehearse(
     survivor: &Path,
     others: &[PathBuf],

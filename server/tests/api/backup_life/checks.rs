@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use engine::KeyRange;
 use engine::disk::DirDisk;
-use server::backup::{At, BackupError, Catalogue, restore_from};
+use server::backup::{At, BackupError, Catalogue, restore};
 use server::pb::etcdserverpb as pb;
 
 use super::cluster::{SPARE_SEGMENTS, eventually};
@@ -222,7 +222,7 @@ impl Life {
         let dir = tempfile::tempdir().unwrap();
         let mut settings = crate::common::settings(dir.path());
         (settings.engine.log.segment_bytes, settings.engine.log.reserve_bytes) = (64 << 10, 0);
-        restore_from(catalogue, at, Some(0), &settings, &mut |_| ())?;
+        restore(catalogue, at, raft::Bump::By(0), &settings, &mut |_| ())?;
         let store =
             raft::Archive::open(Arc::new(DirDisk::open(dir.path()).unwrap()), settings.engine).unwrap();
         let pairs = store.keys(&KeyRange::all(), store.revision(), 1000).unwrap();

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use server::backup::{
-    At, Backup, BackupError, Catalogue, DataDirs, OfflineMode, Progress, Recipients, SaveOptions,
-    restore_member, save_cluster,
+    At, Backup, BackupError, Catalogue, DataDirs, OfflineMode, Progress, Recipients, SaveOptions, restore,
+    save_cluster,
 };
 use server::client::ClientOptions;
 use server::pb::etcdserverpb as pb;
@@ -391,7 +391,7 @@ impl Life {
             println!("restore m{n} at {at:?}: revision {revision} of history {history}, plus {bump}");
             std::fs::remove_dir_all(self.cluster.dir(n)).unwrap();
             let settings = self.cluster.settings(n, &self.cluster.all(), "");
-            let (_, point) = restore_member(&catalogue, at, Some(bump), &settings, &mut |_| ()).unwrap();
+            let point = restore(&catalogue, at, raft::Bump::By(bump), &settings, &mut |_| ()).unwrap().point;
             let mut parts = point.split('@');
             (catalogue, at) = (self.reader(), At::Revision(parts.next().unwrap().parse().unwrap()));
             if let Some(time) = parts.next() {

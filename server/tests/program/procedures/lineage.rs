@@ -96,21 +96,25 @@ async fn a_deletion_from_before_two_recoveries_is_found() {
 }
 
 #[tokio::test]
-async fn a_bump_to_the_time_exceeds_recoveries_and_restores_that_no_backup_shows() {
+async fn the_default_bump_exceeds_recoveries_and_restores_that_no_backup_shows() {
     for flags in ["", GROUPS] {
         let mut hosts = Hosts::new(&format!("{SHARED_FLAGS} {flags}"));
         hosts.start(0, 1, "");
         let mut seen = hosts.put(0, "key", "value").await;
         run(&hosts, BACKUP).unwrap();
-        for step in ["recover", "recover", "restore", "recover", "salvage", "restore"] {
+        let ahead = jiff::Timestamp::now() + std::time::Duration::from_secs(540);
+        let ahead = format!("restore --bump-to-time={ahead}");
+        for step in
+            ["recover", "recover", &ahead, "restore", "recover", "salvage", &ahead, "recover", "restore"]
+        {
             hosts.stop(0);
             if step == "recover" {
                 recover(&hosts, 0).unwrap();
             } else {
                 let old = format!("old-{seen}");
                 std::fs::rename(hosts.dir(0), hosts.root().join(&old)).unwrap();
-                let from = if step == "restore" { "backups" } else { &old };
-                assert_eq!(hosts.create(&[step, "--from", from, "--bump-to-time=now"]), Some(0));
+                let from = if step == "salvage" { &old } else { "backups" };
+                assert_eq!(hosts.create(&Vec::from_iter(step.split(' ').chain(["--from", from]))), Some(0));
             }
             hosts.start(0, 1, "");
             let first = hosts.put(0, "key", step).await;
@@ -129,13 +133,13 @@ async fn a_bump_to_the_time_exceeds_recoveries_and_restores_that_no_backup_shows
             _ = resume_watch(&hosts, seen + 1) => panic!("the watch has an event"),
             () = until(is_watched) => {}
         }
-        assert_has(&hosts.logs(0, "far beyond"), &["--bump-to-time", "Restart all clients"]);
+        assert_has(&hosts.logs(0, "far beyond"), &["--bump-revision", "Restart all clients"]);
     }
 }
 
 #[tokio::test]
-async fn members_that_are_bumped_to_one_time_form_a_cluster() {
-    let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
+async fn held_members_that_are_bumped_to_one_time_form_a_cluster() {
+    let mut hosts = Hosts::new(&format!("{SHARED_FLAGS} --max-cluster-version=9")).found(1);
     hosts.put(0, "key", "value").await;
     run(&hosts, BACKUP).unwrap();
     hosts.stop(0);
@@ -147,6 +151,7 @@ async fn members_that_are_bumped_to_one_time_form_a_cluster() {
     for (words, want) in [
         ("--bump-to-time=2020-01-01T00:00:00Z", "between 2025 and"),
         ("--bump-to-time=2053-01-01T00:00:00Z", "A later restore would get a lower revision"),
+        ("", "give all of them --bump-to-time"),
         ("--bump-to-time=5", "expected now, or the current time"),
         ("--bump-to-time=now --bump-revision=5", "cannot be used with"),
         ("--bump-to-time=now --mark-compacted=false", "always compacts"),
@@ -154,7 +159,7 @@ async fn members_that_are_bumped_to_one_time_form_a_cluster() {
         assert_has(&restore(0, words).unwrap_err(), &[want]);
     }
     let error = restore(0, "--bump-to-time=now").unwrap_err();
-    let flag = error.split_once("all of them ").unwrap().1.split_once(" instead").unwrap().0;
+    let flag = error.split_once("all of them ").unwrap().1.trim();
     let (report, warnings) = restore(0, flag).unwrap();
     assert_eq!(warnings, "");
     restore(1, report.rsplit_once("cluster with ").unwrap().1).unwrap();

@@ -107,14 +107,14 @@ async fn a_second_recovery_exceeds_the_first_and_the_two_report_each_other() {
     run_at(&hosts, 1, "backup --to backups").unwrap();
     hosts.stop(1);
 
-    let restore = format!("restore --from backups --at {point} --mark-compacted --bump-revision");
-    let warning = run_at(&hosts, 0, &format!("{restore} 1000000000 --data-dir low")).unwrap().1;
-    assert_eq!(number_after(&warning, "the backups reach revision "), seen);
-    let bump = number_after(&warning, "--bump-revision ");
-    let (report, warning) = run_at(&hosts, 0, &format!("{restore} {bump} --data-dir high")).unwrap();
-    assert!(warning.is_empty() && number_after(&report, "up to revision ") > seen, "{warning}{report}");
-    let warning = run_at(&hosts, 0, "salvage --from m1/before-recovery-1 --data-dir salvaged").unwrap().1;
-    assert_has(&warning, &["a recovery of that directory began at", "--bump-revision"]);
+    for (n, source) in
+        [(3, &format!("restore --from backups --at {point}")[..]), (4, "salvage --from m1/before-recovery-1")]
+    {
+        run(&hosts, &format!("{source} --data-dir m{n}")).unwrap();
+        hosts.start(n, 0, &hosts.initial_cluster(&[n]));
+        assert!(hosts.put(n, "used", "again").await > seen, "{source}");
+        hosts.kill(n);
+    }
 
     let revision = number_after(&recover(&hosts, 0).unwrap(), "new revision: ");
     hosts.start(0, 3, "");

@@ -7,6 +7,7 @@ mod forced;
 mod lineage;
 mod mistakes;
 mod recover;
+mod restored;
 mod retention;
 mod root_password;
 #[cfg(target_os = "linux")]

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 mod data_dirs;
+mod format10;
 mod format3;
 mod format4;
 mod format8;
@@ -70,10 +71,10 @@ impl Fixture {
         })
     }
 
-    /// Checks the backup, and restores it as the single member m1.
+    /// Checks the backup, and restores it with its history as the single member m1.
     fn restore(&self) {
         let restore = "restore --from=backup --name=m1 --data-dir=m1 --initial-advertise-peer-urls=unix://m1:2380 \
-                       --initial-cluster=m1=unix://m1:2380";
+                       --initial-cluster=m1=unix://m1:2380 --bump-revision=0";
         for words in ["backup --to=backup --check", restore] {
             let (succeeded, output) = self.run(words);
             assert!(succeeded, "{words}: {output}");

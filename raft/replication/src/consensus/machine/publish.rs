@@ -91,6 +91,9 @@ impl Publisher {
             self.compression.set_cluster_version(state.reader().cluster_version());
         }
         self.count(entries, &effects);
+        if effects.compacted.is_some() {
+            self.availability.note_compacted();
+        }
         self.availability.note_applied((term, applied));
         state.publish_index(applied, log_floor);
         for (group, floor) in group_floors {

@@ -114,7 +114,7 @@ impl Survivors {
     /// [`Error::SetChange`] if a set is missing, or has compacted that revision; [`Error::Storage`].
     pub fn write_consistent(self, target: (Arc<dyn Disk>, Options, Identity)) -> Result<Recovered> {
         let (archive, report) = self.into_archive("--from-data-dir", "pass --newest-keys")?;
-        archive.restore(archive.revision(), target, &mut || ())?;
+        archive.restore(archive.revision(), Default::default(), target, &mut || ())?;
         Ok(report)
     }
 
@@ -186,7 +186,7 @@ impl Survivors {
             }
             import.add(change)
         })?;
-        import.finish()?;
+        import.finish(Default::default())?;
         Ok(report)
     }
 

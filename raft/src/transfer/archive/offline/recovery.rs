@@ -15,15 +15,13 @@ use super::super::Archive;
 use super::super::sets::merge_histories;
 use super::{Recovered, Survivors};
 use crate::local::{Identity, Lineage, Origin, begins_with};
-use crate::state::{Auth, predecessor};
-use crate::transfer::bump::Past;
+use crate::state::{Auth, Predecessor};
 use crate::transfer::import::{Import, bumped};
 use crate::types::request::{Alarm, AlarmKind, Member};
 use crate::types::{Error, Result};
 
 /// The choices of a recovery.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct RecoverOptions {
     /// Added to the highest revision in the survivors' logs; 0 keeps the history. `None` is a
     /// [bump to](crate::Bump::ToTime) `now_ms`.
@@ -56,33 +54,12 @@ pub struct Recovery {
 
 impl Survivors {
     /// Writes a store for the member in `old`, one of the survivors, into the empty `disk`. It has the keys
-    /// of all sets, at the newest revision that they have in common. Unless `bump` is 0, its revision is that
-    /// much above any in the survivors' logs, and is compacted. The new IDs are derived from `seed`.
+    /// of all sets, at the newest revision that they have in common.
     ///
     /// # Errors
     /// [`Error::SetChange`] as for [`Survivors::write_consistent`]; [`Error::Malformed`] if the revision
     /// would be too high; [`Error::NoSpace`]; [`Error::Storage`].
     pub fn recover(
-        self,
-        old: &dyn Disk,
-        target: (Arc<dyn Disk>, Options),
-        bump: u64,
-        seed: u64,
-        progress: &mut dyn FnMut(),
-    ) -> Result<Recovery> {
-        self.recover_with(
-            old,
-            target,
-            RecoverOptions { bump: Some(bump), seed, ..Default::default() },
-            progress,
-        )
-    }
-
-    /// Recovers like [`Survivors::recover`], with the choices in `how`.
-    ///
-    /// # Errors
-    /// As [`Survivors::recover`].
-    pub fn recover_with(
         self,
         old: &dyn Disk,
         (disk, options): (Arc<dyn Disk>, Options),
@@ -104,7 +81,7 @@ impl Survivors {
             Lineage { former_clusters, ..Lineage::default() }.store(&*disk)?;
         }
 
-        let default = Past::of(&self.end).target(how.now_ms);
+        let default = self.end.past().target(how.now_ms);
         let bump = how.bump.unwrap_or(default.bump);
         let peers = self.end.members.values().filter(|it| it.id != member.id).cloned().collect();
 
@@ -124,14 +101,14 @@ impl Survivors {
         let revision = kept.revision.max(home.compacted);
         let mut stores = kept.stores.clone();
         stores.insert(member.id, store_id);
-        home.add_predecessor(predecessor(
-            former.cluster_id,
+        home.add_predecessor(Predecessor {
+            cluster_id: former.cluster_id,
             stores,
-            member.id,
+            survivor: member.id,
             peers,
-            revision,
-            default.time_ms,
-        ));
+            next_revision: revision,
+            recovered_ms: default.time_ms,
+        });
         if how.is_rehearsal {
             home.predecessors.clear();
         }

@@ -9,15 +9,20 @@
 //! or else gets a new one, which starts at a point that its survivors share: the start of the week of the last
 //! write.
 //!
+//! Members are restored one by one, and share no time. So their first leader reads the clock, and logs the result.
+//!
 //! INVARIANTS
 //! * The revision is above the highest known one, and by at least `BUMP_MIN` unless a line covers the lost writes.
 //! * The clock never takes it above `TARGET_MAX`, however wrong it is.
 
-use crate::state::HomeState;
-use crate::types::{Error, Result};
+use serde::{Deserialize, Serialize};
+
+use super::{Error, Result};
 
 /// Covers the lost writes where no line does.
 const BUMP_MIN: i64 = 1_000_000_000;
+/// The first line at `EPOCH_MS`. It lies ten minutes above that of release 0.1.6, which accepted a time that far ahead.
+const FIRST_REVISION: i64 = BUMP_MIN + 600_000 * REVISIONS_PER_MS;
 /// The slope: 100,000 revisions a second.
 const REVISIONS_PER_MS: i64 = 100;
 /// Leaves room for writes below 10^14, from which Lua 5.1 prints numbers inexactly.
@@ -32,10 +37,13 @@ const SKEW_MS: u64 = 60_000;
 /// A time that the operator gives may be rounded down to the second.
 const ROUNDING_MS: u64 = 1000;
 
-/// How far the revision of a new store is raised. Unless that is by 0, the store is compacted there.
+/// How far the revision of a new store is raised. Unless that is by 0, the store is compacted there, and its
+/// leases cannot be renewed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Bump {
+    /// To the revision that a recovery would choose when the cluster elects its first leader. That also
+    /// exceeds another history, if one is given. Needs format version 10.
+    AtStart(Option<Past>),
     /// By this many revisions.
     By(u64),
     /// To the revision that a recovery at this time would choose, in Unix milliseconds. It exceeds the revisions
@@ -43,64 +51,70 @@ pub enum Bump {
     ToTime(u64),
 }
 
+impl Default for Bump {
+    /// No bump.
+    fn default() -> Self {
+        Bump::By(0)
+    }
+}
+
 impl Bump {
     /// The times that [`Bump::ToTime`] can tell apart, from 2025 to 2053.
     pub const TIMES_MS: std::ops::Range<u64> = EPOCH_MS..END_MS;
+}
 
-    /// What to add to `revision`, which is at most the highest of `past`.
+/// What the survivors or a backup know of their cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Past {
+    /// The highest revision in their logs.
+    pub highest: i64,
+    /// The time of the last log entry, in Unix milliseconds; 0 if there is none.
+    pub last_write_ms: u64,
+    /// The first revision and the time of the recovery with which the cluster began.
+    pub recovery: Option<(i64, u64)>,
+}
+
+/// The default for a recovery at one time.
+pub struct Target {
+    /// What to add to [`Past::highest`].
+    pub bump: u64,
+    /// The time of the recovery: that of the clock, unless it is out of range.
+    pub time_ms: u64,
+    /// Whether an earlier recovery of the same cluster can be expected to have a lower revision, and a later
+    /// one a higher.
+    pub is_ordered: bool,
+}
+
+impl Past {
+    /// The first revision of a successor that starts at `now_ms`.
+    #[must_use]
+    pub fn next_revision(self, now_ms: u64) -> i64 {
+        self.highest.saturating_add_unsigned(self.target(now_ms).bump)
+    }
+
+    /// As [`Past::next_revision`], for a time that the operator has given.
     ///
     /// # Errors
     /// [`Error::Malformed`] for a time before the last write, if the first line is then too low. The bump would leave
     /// that line, and a later one that follows it would be lower.
-    pub(super) fn amount(self, revision: i64, past: Past) -> Result<u64> {
-        let mut time_ms = match self {
-            Bump::By(amount) => return Ok(amount),
-            Bump::ToTime(time_ms) => time_ms,
-        };
-        let line = Past { highest: 0, recovery: None, ..past }.target(time_ms).bump;
-        if time_ms <= past.last_write_ms && past.highest.saturating_add(BUMP_MIN) > line.cast_signed() {
-            if past.last_write_ms - time_ms >= ROUNDING_MS {
+    pub fn revision_for(self, mut time_ms: u64) -> Result<i64> {
+        let line = Past { highest: 0, recovery: None, ..self }.next_revision(time_ms);
+        if time_ms <= self.last_write_ms && self.highest.saturating_add(BUMP_MIN) > line {
+            if self.last_write_ms - time_ms >= ROUNDING_MS {
                 return Err(Error::Malformed(format!(
                     "--bump-to-time is {} s before the last write of the source; pass the current time, or --bump-revision if that \
                      write's clock was wrong",
-                    (past.last_write_ms - time_ms) / 1000
+                    (self.last_write_ms - time_ms) / 1000
                 )));
             }
-            time_ms = past.last_write_ms + 1;
+            time_ms = self.last_write_ms + 1;
         }
-        Ok(past.target(time_ms).bump + past.highest.abs_diff(revision))
-    }
-}
-
-/// What the survivors or a backup know of their cluster.
-#[derive(Clone, Copy)]
-pub(super) struct Past {
-    /// The highest revision in their logs.
-    pub(super) highest: i64,
-    /// The time of the last log entry, in Unix milliseconds; 0 if there is none.
-    pub(super) last_write_ms: u64,
-    /// The first revision and the time of the recovery with which the cluster began.
-    pub(super) recovery: Option<(i64, u64)>,
-}
-
-/// The default for a recovery at one time.
-pub(super) struct Target {
-    /// What to add to [`Past::highest`].
-    pub(super) bump: u64,
-    /// The time of the recovery: that of the clock, unless it is out of range.
-    pub(super) time_ms: u64,
-    /// Whether an earlier recovery of the same cluster can be expected to have a lower revision, and a later
-    /// one a higher.
-    pub(super) is_ordered: bool,
-}
-
-impl Past {
-    pub(super) fn of(home: &HomeState) -> Past {
-        let recovery = home.predecessors.last().map(|it| (it.next_revision, it.recovered_ms));
-        Past { highest: home.revision, last_write_ms: home.wall_time_ms, recovery }
+        Ok(self.next_revision(time_ms))
     }
 
-    pub(super) fn target(self, now_ms: u64) -> Target {
+    /// The bump of a recovery at `now_ms`.
+    #[must_use]
+    pub fn target(self, now_ms: u64) -> Target {
         let Past { highest, last_write_ms, recovery } = self;
         let is_in_range = |ms: &u64| Bump::TIMES_MS.contains(ms);
         let time_ms = [now_ms, last_write_ms].into_iter().find(is_in_range).unwrap_or(EPOCH_MS);
@@ -109,7 +123,7 @@ impl Past {
             revision.saturating_add(REVISIONS_PER_MS * (ms - since_ms).cast_signed())
         };
         let recovery = recovery.filter(|(_, ms)| (EPOCH_MS..=written_ms).contains(ms));
-        let mut lines = [(BUMP_MIN, EPOCH_MS)].into_iter().chain(recovery);
+        let mut lines = [(FIRST_REVISION, EPOCH_MS)].into_iter().chain(recovery);
         let followed = lines.find(|line| highest <= height(*line, written_ms));
         let line = followed.unwrap_or((highest.saturating_add(BUMP_MIN), written_ms / WEEK_MS * WEEK_MS));
         let target = height(line, time_ms);
@@ -132,7 +146,13 @@ mod tests {
     const NOW_MS: u64 = 1_799_000_000_000;
 
     fn revision(past: Past, now_ms: u64) -> i64 {
-        past.highest + past.target(now_ms).bump.cast_signed()
+        past.next_revision(now_ms)
+    }
+
+    #[test]
+    fn the_revision_exceeds_that_of_release_0_1_6_for_any_time_that_it_accepted() {
+        let ahead = 1_000_000_000 + 100 * (NOW_MS + 600_000 - EPOCH_MS).cast_signed();
+        assert!(revision(Past { highest: 5, ..Past::default() }, NOW_MS + 1) > ahead);
     }
 
     #[test]
@@ -166,7 +186,7 @@ mod tests {
             let mut last = backup;
             for generation in 0..6 {
                 let (now_ms, is_recovery) = (NOW_MS + 10_000 * generation, chain >> generation & 1 == 1);
-                let restored = 3 + Bump::ToTime(now_ms).amount(3, backup).unwrap().cast_signed();
+                let restored = revision(backup, now_ms);
                 let first = if is_recovery { revision(last, now_ms) } else { restored };
                 // After its last known write, it went on for 5 s at 99,000 writes a second.
                 assert!(first > last.highest + 495_000, "{chain:b}, generation {generation}");
@@ -188,7 +208,7 @@ mod tests {
             (recovered, WEEK_MS, false),
             (new, WEEK_MS, true),
         ] {
-            let amount = |time_ms| Bump::ToTime(time_ms).amount(past.highest, past).ok();
+            let amount = |time_ms| past.revision_for(time_ms).ok().map(|it| it - past.highest);
             let (early, later) = (amount(NOW_MS - early_ms), amount(NOW_MS + 10));
             assert_eq!(early.is_some(), is_accepted, "{early_ms} ms before revision {}", past.highest);
             assert!(early != Some(0) && early < later, "{early_ms} ms: {early:?}, then {later:?}");

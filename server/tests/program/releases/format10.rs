@@ -1,0 +1,23 @@
+//! The fixture of format version 10, in `compat/formats/10`: a restored member before and after its first start.
+
+use std::path::Path;
+
+use super::Fixture;
+
+#[tokio::test]
+async fn a_restored_member_opens_before_and_after_its_bump() {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat/formats/10/restored.tar.gz");
+    let fixture = Fixture::unpack_file(&archive);
+    fixture.serves_and_continues(&[]).await;
+
+    let directory = |name| fixture.dir.path().join(name);
+    std::fs::remove_dir_all(directory("m1")).unwrap();
+    std::fs::rename(directory("unstarted"), directory("m1")).unwrap();
+    let [member] = fixture.start();
+    let first = crate::common::kv::put(&member.address, "new", "").await;
+    assert!(first > 6_000_000_000_000, "{first}");
+    let served = super::Client::connect(member.address, false).await.record().await;
+    let restored = fixture.record.iter().filter(|it| it.starts_with("key ") && !it.contains("/a/counter"));
+    let lost = Vec::from_iter(restored.filter(|line| !served.contains(line)));
+    assert!(lost.is_empty(), "{lost:?}");
+}
