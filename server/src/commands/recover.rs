@@ -125,7 +125,7 @@ fn recovered_text(report: &Report) -> String {
 
 Next steps:
   1. Keep the old members stopped: disable their services and backup jobs. Recover no other member.
-  2. Start this member with its usual flags.
+  2. Start this member with its usual flags. The sessions of the old clients end at their next renewal.
   3. Add new members, one at a time, with `etcdctl member add`. Give an old member --initial-cluster-state=existing before you
      empty its directory, or it can found an empty cluster. Then take a backup.
   4. Once you have checked the data, delete {}. It holds the old store, to which --undo goes back,

@@ -12,7 +12,7 @@ fn pages_answer_as_etcds() {
         let version = concat!(
             r#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0","keelson":""#,
             env!("CARGO_PKG_VERSION"),
-            r#"","keelsoncommit":"unknown","keelsoncluster":"9"}"#
+            r#"","keelsoncommit":"unknown","keelsoncluster":"10"}"#
         );
         let members = "[{\"id\":210,\"peerURLs\":[\"http://127.0.0.1:2380\"],\"name\":\"default\",\
                    \"clientURLs\":[\"http://127.0.0.1:2379\"]}]\n";

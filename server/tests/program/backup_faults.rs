@@ -340,7 +340,7 @@ async fn the_printed_restore_point_gives_other_members_the_same_cluster() {
                 let (is_restored, text) =
                     place.run(&format!("restore --from bk --data-dir new --at {at} {bump}"));
                 assert!(is_restored, "{text}");
-                assert_eq!(text.contains("the backups reach revision 4"), bump.is_empty(), "{text}");
+                assert_eq!(text.contains("raises its revision when it starts"), bump.is_empty(), "{text}");
                 let identity =
                     raft::Identity::load(&engine::disk::DirDisk::open(&place.path("new")).unwrap());
                 std::fs::remove_dir_all(place.path("new")).unwrap();

@@ -76,7 +76,10 @@ impl Place {
 
     pub(crate) fn assert_restores(&self, flags: &str, want: (u32, i64)) {
         let dir = tempfile::tempdir().unwrap();
-        expect(self.run(&format!("restore {flags} --data-dir {}", dir.path().display())), Ok("restored"));
+        expect(
+            self.run(&format!("restore {flags} --bump-revision 0 --data-dir {}", dir.path().display())),
+            Ok("restored"),
+        );
         served_with(settings(dir.path()), dir, async |running| {
             assert_eq!(hash(&connect(running.client).await).await, want, "{flags}");
         });

@@ -16,13 +16,14 @@ async fn the_version_is_held_then_raised_and_shown_everywhere() {
         String::from_utf8(output.expect("it runs").stdout).expect("text")
     };
     for (flag, version, column) in [
-        ("2", 2, "2 (held; supports 9)"),
-        ("3", 3, "3 (held; supports 9)"),
-        ("4", 4, "4 (held; supports 9)"),
-        ("6", 6, "6 (held; supports 9)"),
-        ("7", 7, "7 (held; supports 9)"),
-        ("8", 8, "8 (held; supports 9)"),
-        ("0", 9, "9"),
+        ("2", 2, "2 (held; supports 10)"),
+        ("3", 3, "3 (held; supports 10)"),
+        ("4", 4, "4 (held; supports 10)"),
+        ("6", 6, "6 (held; supports 10)"),
+        ("7", 7, "7 (held; supports 10)"),
+        ("8", 8, "8 (held; supports 10)"),
+        ("9", 9, "9 (held; supports 10)"),
+        ("0", 10, "10"),
     ] {
         let (running, lines) = Running::ready(keelson(&args).env("KEELSON_MAX_CLUSTER_VERSION", flag));
         let first: Value = serde_json::from_str(&lines.find("")).expect("JSON");

@@ -122,8 +122,16 @@ impl HomeEvaluator {
     /// batch, so a log with members has it.
     fn pending_bump(&self) -> Option<i64> {
         let (config, is_pending) = (&self.io.config, self.io.applied.member_ids().is_empty());
-        let pasts = config.identity.bump_above.iter().filter(|_| is_pending);
-        pasts.map(|past| past.next_revision((config.wall_clock)())).max()
+        let pasts = Some(&config.identity.bump_above).filter(|pasts| is_pending && !pasts.is_empty())?;
+        let now_ms = (config.wall_clock)();
+        if pasts.iter().any(|past| !past.target(now_ms).is_ordered) {
+            tracing::warn!(
+                now_ms,
+                "this host's clock is wrong or behind the last write, or the revision is too high, so an earlier restore or recovery \
+                 may have had the same revisions; if there was one, restart all clients"
+            );
+        }
+        pasts.iter().map(|past| past.next_revision(now_ms)).max()
     }
 
     /// Publishes whether this leader is a quorum by itself. Reads then depend on no other member.

@@ -39,7 +39,7 @@ async fn a_mistaken_promotion_loses_neither_history_and_can_be_taken_back() {
         run(&hosts, BACKUP).unwrap();
         hosts.stop(1);
         hosts.kill(0);
-        assert_has(&recover(&hosts, 1).unwrap(), &["locks or elections", "--initial-cluster-state=existing"]);
+        assert_has(&recover(&hosts, 1).unwrap(), &["sessions", "--initial-cluster-state=existing"]);
         hosts.start(1, 2, EXISTING);
         let promoted = hosts.put(1, "promoted", "yes").await;
         for _ in 0..2 {

@@ -70,7 +70,7 @@ async fn members_agree_on_a_higher_revision_end_the_sessions_and_keep_the_polici
             assert_eq!(renew(&hosts, 7).await, 0, "{source}");
             assert_eq!(hosts.get(0, "lock").await.as_deref(), Some("held"), "{source}");
             let is_over_quota = try_put(&hosts.address(0), "/tenant/b", "").await.unwrap_err();
-            assert!(is_over_quota.message().contains("quota"), "{source}: {is_over_quota}");
+            assert!(is_over_quota.message().contains("space exceeded"), "{source}: {is_over_quota}");
             assert!(run(&hosts, "ranges policy").unwrap().contains("ranges_max: 77"), "{source}");
             hosts.start(2, 3, "");
             seen = hosts.put(2, "key", "late").await;

@@ -76,12 +76,12 @@ fn bad_directories_are_rejected_and_a_missing_set_needs_newest_keys() {
         expect(fixture.run(&format!("backup --from-data-dir=m1 {flags}")), wanted);
     }
     expect(fixture.run("backup --to=b --list"), Ok("offline, newest keys, encrypted"));
-    let bumped = format!("up to revision {} ", fixture.revision() + 1_000_000_000);
-    expect(fixture.run("restore --from=b --identity=key --data-dir=new"), Ok(&bumped));
+    let restored = format!("up to revision {} ", fixture.revision());
+    expect(fixture.run("restore --from=b --identity=key --data-dir=new"), Ok(&restored));
 }
 
 #[test]
-fn the_offline_fixture_restores_with_the_same_bump_on_every_member() {
+fn the_offline_fixture_gives_every_member_the_same_cluster() {
     let fixture = Fixture::unpack("26b16b3", "two-sets");
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../compat/formats/4/offline-backup.tar.gz");
     compat::archive::unpack(archive, &fixture.dir);
@@ -95,7 +95,7 @@ fn the_offline_fixture_restores_with_the_same_bump_on_every_member() {
         );
         let found = fixture.inspect(&format!("new{n}"));
         for field in ["revision", "compacted"] {
-            assert_eq!(found[field], fixture.revision() + 1_000_000_000, "{found}");
+            assert_eq!(found[field], fixture.revision(), "{found}");
         }
         found["identity"]["cluster_id"].clone()
     });
