@@ -181,7 +181,8 @@ impl Life {
         let (revision, rows) = checks::first_list(&mut self.cluster, 1).await?;
         let unbumped = match source.bump {
             Some(bump) => revision - bump,
-            None if self.cluster.software.hold.is_none() => number_after(&output, " revision ")?,
+            None if output.contains("imported ") => number_after(&output, "up to revision ")?,
+            None if output.contains("salvaged ") => number_after(&output, "roles at revision ")?,
             None => {
                 let number = word_after(&output, " --at ")?.split('@').next().and_then(|it| it.parse().ok());
                 number.ok_or_else(|| unexpected(&output, "--at N"))?
