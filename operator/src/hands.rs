@@ -47,18 +47,22 @@ pub async fn carry_out(client: &Client, node: &Node, action: &Action) -> Answer 
         Action::Evict(pod) => evict(client, pod).await,
         Action::Delete(pod, grace) => delete(client, pod, *grace).await,
     };
-    let is_for_pod = matches!(action, Action::Evict(_) | Action::Delete(..));
+    let pod = match action {
+        Action::Evict(pod) | Action::Delete(pod, _) => Some(pod),
+        Action::Lock(_) | Action::Unlock(_) | Action::Remove => None,
+    };
     match result {
         Ok(()) => Answer::Accepted,
         Err(kube::Error::Api(status)) => match status.code {
-            404 => Answer::Gone,
-            // Another pod has the same name.
-            409 if is_for_pod => Answer::Gone,
-            409 => Answer::Refused(words(&status)),
             // "Try again later", whether from a disruption budget, a webhook or flow control.
-            429 if is_for_pod => Answer::Refused(words(&status)),
+            429 if pod.is_some() => Answer::Refused(words(&status)),
             _ if is_by_budget(&status) => Answer::Refused(words(&status)),
             _ if is_denied(&status) => Answer::Denied(words(&status)),
+            404 => Answer::Gone,
+            // Another pod has the same name. Only the message, which quotes the UID of the failed
+            // precondition, distinguishes that from a concurrent update.
+            409 if pod.is_some_and(|pod| status.message.contains(&pod.uid)) => Answer::Gone,
+            409 => Answer::Refused(words(&status)),
             _ => Answer::Failed(words(&status)),
         },
         Err(error) => Answer::Failed(with_sources(&error)),
@@ -66,10 +70,11 @@ pub async fn carry_out(client: &Client, node: &Node, action: &Action) -> Answer 
 }
 
 /// Whether a disruption budget rejected the request, as opposed to an overloaded or broken server. With two
-/// budgets the status is 500.
+/// budgets the status is 500. An eviction also updates the budget, and passes on that update's 409 or 404.
 fn is_by_budget(status: &Status) -> bool {
     let causes = status.details.iter().flat_map(|details| &details.causes);
     causes.into_iter().any(|cause| cause.reason == "DisruptionBudget")
+        || status.details.as_ref().is_some_and(|details| details.kind == "poddisruptionbudgets")
         || status.message.contains("more than one PodDisruptionBudget")
 }
 

@@ -32,8 +32,8 @@ impl Controller {
         self.start_request(&Scope::ApiServer);
         let answer = match timeout(ANSWERS, call).await {
             Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(kube::Error::Api(status))) if matches!(status.code, 404 | 409) => Err(Trouble::Stale),
             Ok(Err(kube::Error::Api(status))) if is_denied(&status) => Err(Trouble::Denied(status.message)),
+            Ok(Err(kube::Error::Api(status))) if matches!(status.code, 404 | 409) => Err(Trouble::Stale),
             Ok(Err(error)) => Err(Trouble::Failed(with_sources(&error))),
             Err(_) => Err(Trouble::Failed("the API server does not answer".to_owned())),
         };

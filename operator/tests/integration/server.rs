@@ -9,8 +9,9 @@ use jiff::Timestamp;
 use kube::Client;
 use kube::client::Body;
 use operator::api::Span;
-use operator::drain::{LOCK, Order, Overdue, Phase};
+use operator::drain::{Action, LOCK, Order, Overdue, Phase, PodId};
 use operator::drive;
+use operator::hands::{Answer, carry_out};
 use operator::source::server;
 use operator::text::DrainText;
 use serde_json::{Value, json};
@@ -22,6 +23,8 @@ struct Objects {
     writes: Vec<(String, Value)>,
     /// Evictions that the disruption budget still refuses.
     refusals: usize,
+    /// The response to the next eviction.
+    rejection: Option<(u16, Value)>,
 }
 
 type Api = Arc<Mutex<Objects>>;
@@ -48,8 +51,16 @@ impl Objects {
             let Some(stored) = self.stored.get(pod) else {
                 return failure(404, "NotFound", "no such pod");
             };
-            if stored["metadata"]["uid"] != body["deleteOptions"]["preconditions"]["uid"] {
-                return failure(409, "Conflict", "the UID in the precondition is another one");
+            let uid = &body["deleteOptions"]["preconditions"]["uid"];
+            if stored["metadata"]["uid"] != *uid {
+                return failure(
+                    409,
+                    "Conflict",
+                    &format!("the UID in the precondition ({uid}) is another one"),
+                );
+            }
+            if let Some(rejection) = self.rejection.take() {
+                return rejection;
             }
             if self.refusals > 0 {
                 self.refusals -= 1;
@@ -203,6 +214,32 @@ async fn a_drain_asks_until_the_budget_allows_and_keeps_what_others_wrote() {
     let node = api.lock().expect("no test panics inside").stored["/api/v1/nodes/a"].clone();
     assert_eq!(node["spec"], json!({ "taints": [{ "key": "example.com/theirs", "effect": "NoSchedule" }] }));
     assert_eq!(node["metadata"]["annotations"], json!({}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_eviction_reports_gone_only_if_the_pod_is() {
+    let about = |code, kind: &str| {
+        let (code, mut status) = failure(code, "", "no");
+        status["details"] = json!({ "kind": kind, "name": "web" });
+        Some((code, status))
+    };
+    let webhook = "admission webhook \"guard.example.com\" denied the request";
+    let (refused, denied) = (Answer::Refused("no".to_owned()), Answer::Denied(webhook.to_owned()));
+    for (name, uid, rejection, want, why) in [
+        ("web-9", "web-9", None, &Answer::Gone, "deleted"),
+        ("web-0", "earlier", None, &Answer::Gone, "replaced by a pod of the same name"),
+        ("web-0", "web-0", about(409, "pods"), &refused, "the pod was updated meanwhile"),
+        ("web-0", "web-0", about(409, "poddisruptionbudgets"), &refused, "its budget was updated meanwhile"),
+        ("web-0", "web-0", about(404, "poddisruptionbudgets"), &refused, "its budget was deleted meanwhile"),
+        ("web-0", "web-0", Some(failure(409, "", webhook)), &denied, "a webhook chose 409"),
+        ("web-0", "web-0", Some(failure(404, "", webhook)), &denied, "a webhook chose 404"),
+    ] {
+        let api = cluster();
+        api.lock().expect("no test panics inside").rejection = rejection;
+        let pod = PodId { namespace: "shop".to_owned(), name: name.to_owned(), uid: uid.to_owned() };
+        let answer = carry_out(&client(&api), &operator::cluster::Node::default(), &Action::Evict(pod)).await;
+        assert_eq!(answer, *want, "{why}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
