@@ -154,6 +154,7 @@ define operator/faults 'build cargo' 'Migrations with API errors and crashes of 
 define operator/fleets 'build cargo' 'The node operator in seeded fleets, for two simulated weeks each'
 arguments 100 "$FIRST_SEED"
 long 200 "$FIRST_SEED"
+define operator/restore "$kube keelson-operator" 'A running node operator follows a cluster that is restored from a backup'
 define sets/endpoint "$member simtest" 'The checked workload on nine members in three replica sets, while ranges move'
 arguments --seed "$FIRST_SEED"
 quick --operations 2000 --seed "$FIRST_SEED"

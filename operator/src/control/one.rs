@@ -11,7 +11,7 @@ use kube::{Api, ResourceExt as _};
 use tokio::time::{Instant, timeout};
 
 use super::attempts::Attempts;
-use super::kinds::number;
+use super::store::Listed;
 use super::write::{ANSWERS, FINALIZER};
 use super::{Controller, Trouble, Work, until};
 use crate::api::{NodeDrain, NodeDrainStatus, Phase};
@@ -169,11 +169,11 @@ impl Controller {
     async fn read_pods(&self, node: &str) -> Result<(), Trouble> {
         let on_node = ListParams::default().fields(&format!("spec.nodeName={node}"));
         let api = Api::<core::Pod>::all(self.client.clone());
+        let known = self.store.newest::<Pod>();
         let pods = self.answer(api.list(&on_node)).await?;
-        let version = number(&pods.metadata.resource_version.unwrap_or_default());
-        for pod in pods.items {
-            self.store.put_at(version, Pod::from(pod));
-        }
+        let objects = pods.items.into_iter().map(Pod::from).collect();
+        let version = pods.metadata.resource_version.unwrap_or_default();
+        self.store.extend(Listed { objects, version }, known);
         Ok(())
     }
 

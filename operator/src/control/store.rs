@@ -8,8 +8,8 @@
 //!
 //! INVARIANT: for each resource kind, the cache contains every change up to the resource version recorded for
 //! that kind, and possibly some newer objects. Older updates are ignored, so they neither overwrite an object
-//! nor restore a deleted one. The recorded version decreases only if a list shows that the API server's own
-//! versions went back, as after a restore from a backup.
+//! nor restore a deleted one. The exception is a list that shows that the API server's own versions went back,
+//! as after a restore from a backup: every kind is then stale, and covers no version, until it is listed again.
 
 use std::cell::{Ref, RefCell};
 use std::collections::BTreeMap;
@@ -36,6 +36,9 @@ struct Kind {
     version: Option<u64>,
     /// The time since which lists or watches have been failing, so that the cache may lack changes.
     stale_since: Option<Instant>,
+    /// The server's versions went back, and the kind's watch has not restarted from a new list yet.
+    /// Invariant: implies `stale_since`.
+    is_restored: bool,
 }
 
 /// All objects of a kind at one resource version.
@@ -77,9 +80,29 @@ impl Store {
         self.kind::<T, _>(|kind| kind.stale_since.take()).map(|_| self.keys()).unwrap_or_default()
     }
 
+    /// Marks every kind as restored if a list's `version` is below `known`, which is [`Self::newest`] from
+    /// before the request. The other kinds may not show it, if the server has reached their versions again.
+    pub(super) fn detect_restore<T: Kept>(&self, version: u64, known: u64) {
+        if version < known && !self.is_restored::<T>() {
+            for kind in self.kinds.borrow_mut().values_mut() {
+                kind.is_restored = true;
+                kind.stale_since.get_or_insert_with(Instant::now);
+            }
+        }
+    }
+
+    pub(super) fn is_restored<T: Kept>(&self) -> bool {
+        self.kind::<T, _>(|kind| kind.is_restored)
+    }
+
+    /// Records that the kind's watch restarts from a new list.
+    pub(super) fn clear_restored<T: Kept>(&self) {
+        self.kind::<T, _>(|kind| kind.is_restored = false);
+    }
+
     /// Whether the cache has all changes of this kind up to resource version `version`.
     fn covers<T: Kept>(&self, version: u64) -> bool {
-        version != u64::MAX && Some(version) <= self.kind::<T, _>(|kind| kind.version)
+        version != u64::MAX && self.kind::<T, _>(|kind| !kind.is_restored && Some(version) <= kind.version)
     }
 
     /// The highest resource version seen for a kind.
@@ -89,15 +112,15 @@ impl Store {
     }
 
     /// Replaces a kind's cached objects with a list response. `known` is [`Self::newest`] from before the
-    /// request; an older list means that the cluster was restored from a backup.
+    /// request.
     pub(super) fn replace<T: Kept>(&self, list: Listed<T>, known: u64) -> Vec<Key> {
         let (mut objects, version) = (list.objects, number(&list.version));
-        let is_restored = version < known;
-        if is_restored || !self.covers::<T>(version) {
+        self.detect_restore::<T>(version, known);
+        if !self.covers::<T>(version) {
             objects.sort_by(|one, other| one.id().cmp(&other.id()));
             let old = std::mem::replace(T::all(&mut self.cluster.borrow_mut()), objects);
             self.kind::<T, _>(|kind| kind.version = Some(version));
-            for newer in old.into_iter().filter(|old| !is_restored && old.version() > version) {
+            for newer in old.into_iter().filter(|old| version >= known && old.version() > version) {
                 self.insert(newer);
             }
         }
@@ -123,15 +146,22 @@ impl Store {
         }
     }
 
-    /// Applies the response to a request for one object.
+    /// Applies the response to a request for one object, unless the cache already covers its version. Returns
+    /// the keys to reconcile.
     pub(super) fn put<T: Kept>(&self, new: T) -> Vec<Key> {
-        self.put_at(new.version(), new)
+        if self.covers::<T>(new.version()) { Vec::new() } else { self.insert(new) }
     }
 
-    /// Caches an object's state at resource version `version`, unless the cache already covers that version.
-    /// Returns the keys to reconcile.
-    pub(super) fn put_at<T: Kept>(&self, version: u64, new: T) -> Vec<Key> {
-        if self.covers::<T>(version) { Vec::new() } else { self.insert(new) }
+    /// Adds the response to a list with a selector, unless the cache already covers its version. `known` is
+    /// [`Self::newest`] from before the request.
+    pub(super) fn extend<T: Kept>(&self, list: Listed<T>, known: u64) {
+        let version = number(&list.version);
+        self.detect_restore::<T>(version, known);
+        if !self.covers::<T>(version) {
+            for object in list.objects {
+                self.insert(object);
+            }
+        }
     }
 
     fn kind<T: Kept, R>(&self, access: impl FnOnce(&mut Kind) -> R) -> R {

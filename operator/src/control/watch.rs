@@ -6,7 +6,12 @@
 //!
 //! A watch without events looks the same as a dead connection. So each watch has a short server-side timeout,
 //! and the connection is known to be alive when the server ends the watch on time. A kind is stale from any
-//! failure until a list succeeds or a watch runs to its end.
+//! failure until a watch runs to its end.
+//!
+//! After a restore from a backup, resource versions may be reused. The API server does not report that: a watch
+//! from a future version succeeds, and skips every event up to that version. So a kind is listed again after
+//! any failure that may be a restart of the API server, and a watch without events is followed by a check of
+//! the server's version.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -51,17 +56,19 @@ pub(super) async fn follow<T: Kept>(
     let (mut resume_from, mut seconds) = (None, WATCH_SECONDS);
     loop {
         let result = match &mut resume_from {
-            Some(version) => {
-                watch::<T>(client, store, version, seconds, &wake, &fail).await.map(|()| pause = PAUSE)
-            }
-            None => {
-                let listed = refresh::<T>(client, store, &wake, &fail).await;
-                listed.map(|version| resume_from = Some(version)).map_err(Failure::Transient)
-            }
+            Some(version) => watch::<T>(client, store, version, seconds, &wake, &fail).await,
+            None => match refresh::<T>(client, store, &wake, &fail).await {
+                Ok(version) => {
+                    store.clear_restored::<T>();
+                    resume_from = Some(version);
+                    continue;
+                }
+                Err(reason) => Err(Failure::Transient(reason)),
+            },
         };
         let Err(failure) = result else {
             wake(store.set_current::<T>());
-            seconds = WATCH_SECONDS;
+            (pause, seconds) = (PAUSE, WATCH_SECONDS);
             continue;
         };
         store.set_stale::<T>();
@@ -123,7 +130,7 @@ async fn watch<T: Kept>(
     let (api, params) = (Api::<T::Object>::all(client.clone()), WatchParams::default().timeout(seconds));
     let (start, from) = (Instant::now(), version.clone());
     let end = start + Duration::from_secs(seconds.into()) + WATCH_MARGIN;
-    let silent = |_| Failure::Transient("the watch connection is silent".to_owned());
+    let silent = |_| Failure::Invalid("the watch connection is silent".to_owned());
     let mut events = pin!(timeout_at(end, api.watch(&params, &from)).await.map_err(silent)??);
     while let Some(event) = timeout_at(end, events.try_next()).await.map_err(silent)?? {
         let (object, exists) = match event {
@@ -152,8 +159,16 @@ async fn watch<T: Kept>(
             }
         });
     }
-    if *version == from && start.elapsed() < PAUSE {
-        return Err(Failure::Transient("the watch was closed immediately".to_owned()));
+    if *version == from {
+        if start.elapsed() < PAUSE {
+            return Err(Failure::Transient("the watch was closed immediately".to_owned()));
+        }
+        let known = store.newest::<T>();
+        let page = timeout_at(end, api.list(&ListParams::default().limit(1))).await.map_err(silent)??;
+        store.detect_restore::<T>(number(&page.metadata.resource_version.unwrap_or_default()), known);
+    }
+    if store.is_restored::<T>() {
+        return Err(Failure::Invalid("resource versions went back, as after a restore".to_owned()));
     }
     Ok(())
 }
@@ -163,7 +178,7 @@ enum Failure {
     Transient(String),
     /// The version is too old, which is routine. List again.
     Expired,
-    /// The watch cannot continue from its version. List again.
+    /// The version may not belong to the server's history any more. List again.
     Invalid(String),
 }
 
@@ -171,10 +186,9 @@ impl From<kube::Error> for Failure {
     fn from(error: kube::Error) -> Self {
         match &error {
             kube::Error::Api(status) if status.code == 410 => Self::Expired,
-            // The version is ahead of the server's, as after a restore from a backup.
-            kube::Error::Api(status) if status.code == 504 => Self::Invalid(with_sources(&error)),
-            kube::Error::SerdeError(_) => Self::Invalid(with_sources(&error)),
-            _ => Self::Transient(with_sources(&error)),
+            // The server is up, and a list would only add to its load.
+            kube::Error::Api(status) if status.code < 500 => Self::Transient(with_sources(&error)),
+            _ => Self::Invalid(with_sources(&error)),
         }
     }
 }
@@ -246,13 +260,13 @@ mod tests {
             (
                 vec![
                     a.clone(),
-                    Some((500, status(500))),
+                    Some((429, status(429))),
                     event("ADDED", node("b", "8")),
                     event("DELETED", node("a", "9")),
                 ],
                 "list watch watch watch watch",
                 "b",
-                "a transient error",
+                "a throttled watch",
             ),
             (
                 vec![a.clone(), event("ERROR", status(410)), b.clone()],
@@ -267,10 +281,10 @@ mod tests {
                 "410 as a response",
             ),
             (
-                vec![a.clone(), event("ERROR", status(504)), b.clone()],
+                vec![a.clone(), Some((503, status(503))), b.clone()],
                 "list watch list watch",
                 "b",
-                "a restored store",
+                "a server that restarts",
             ),
         ] {
             assert_eq!(follow_script(responses).await, (requests.to_owned(), nodes.to_owned()), "{why}");

@@ -4,6 +4,7 @@
 mod other_tools;
 mod outages;
 mod replacements;
+mod restores;
 mod terminations;
 
 use operator::run::Settings;

@@ -72,6 +72,10 @@ fn conflict(message: &str) -> (u16, Value) {
     (409, failure(409, "Conflict", message))
 }
 
+fn failed_precondition(wanted: &Value) -> (u16, Value) {
+    conflict(&format!("the precondition ({wanted}) does not hold"))
+}
+
 impl World {
     /// Stores an object, and records a watch event.
     pub(crate) fn put(&mut self, id: &Id, mut object: Value) {
@@ -99,13 +103,27 @@ impl World {
         }
     }
 
-    /// Returns the watch events after `from` as JSON lines, and the resource version that they reach.
+    /// Restores the objects of an earlier resource version. The versions after it will be reused.
+    pub(crate) fn restore(&mut self, version: u64) {
+        self.version = version;
+        self.history.retain(|(at, ..)| *at <= version);
+        self.objects.clear();
+        for (_, happened, id, object) in &self.history {
+            match *happened {
+                "DELETED" => self.objects.remove(id),
+                _ => self.objects.insert(id.clone(), object.clone()),
+            };
+        }
+    }
+
+    /// Returns the watch events after `from` as JSON lines, and the resource version that they reach. As in
+    /// kube-apiserver, a `from` in the future is no error.
     pub(super) fn since(&self, kind: &str, from: u64) -> (String, u64) {
         let start = self.history.partition_point(|(version, ..)| *version <= from);
         let news = self.history[start..].iter().filter(|(_, _, id, _)| id.kind == kind);
         let lines = news
             .map(|(_, happened, _, object)| format!("{}\n", json!({ "type": happened, "object": object })));
-        (lines.collect(), self.version)
+        (lines.collect(), self.version.max(from))
     }
 
     pub(super) fn answer(&mut self, method: &Method, id: &Id, body: &Value) -> (u16, Value) {
@@ -178,7 +196,7 @@ impl World {
         for (wanted, is) in [("uid", "uid"), ("resourceVersion", "resourceVersion")] {
             let wanted = &body["preconditions"][wanted];
             if !wanted.is_null() && *wanted != old["metadata"][is] {
-                return conflict("the precondition does not hold");
+                return failed_precondition(wanted);
             }
         }
         if id.kind == "pods" {
@@ -228,7 +246,7 @@ impl World {
         assert!(uid.is_string(), "a pod is evicted, whoever it is: {body}");
         let Some(pod) = self.objects.get(id).cloned() else { return gone() };
         if *uid != pod["metadata"]["uid"] {
-            return conflict("the UID in the precondition is another one");
+            return failed_precondition(uid);
         }
         let node = Id::new("nodes", "", pod["spec"]["nodeName"].as_str().expect("it runs somewhere"));
         let lock = &self.objects[&node]["metadata"]["annotations"]["ops.keelson.dev/drain"];

@@ -39,7 +39,7 @@ pub(crate) struct World {
     start: Instant,
     /// How far the wall clock has been set ahead of tokio's.
     pub(crate) skipped: SignedDuration,
-    /// Watches from an earlier version get 410.
+    /// Watches from an earlier version get an error event with code 410.
     pub(crate) compacted: u64,
     /// How long watch events are in transit.
     pub(crate) watch_delay: Duration,
@@ -204,7 +204,8 @@ impl Cluster {
             let from = field("resourceVersion=").and_then(|from| from.parse().ok()).unwrap_or(0);
             let seconds = field("timeoutSeconds=").and_then(|it| it.parse().ok()).expect("a timeout");
             if from < self.with_silently(|world| world.compacted) {
-                return answer(410, &failure(410, "Expired", "too old resource version"));
+                let status = failure(410, "Expired", "too old resource version");
+                return answer(200, &json!({ "type": "ERROR", "object": status }));
             }
             return Ok(self.stream(id.kind, from, seconds));
         }
