@@ -91,17 +91,21 @@ await "$MEMBER_PID" api readyz -f
 request_drain unbroken
 evicts unbroken
 
-# The operator is suspended until the store has reached the lost revisions again, so no version shows the restore.
+# The operator is suspended until the store has reached the lost revisions again, so no version shows the restore. It also loses its
+# Lease, and a new leader lists nodes and drains anyway: only the policy shows whether the watches have skipped events.
 back_up overtaken
+k annotate nodepolicy restore change=lost >/dev/null
 lose_drain
 kube down
 restore overtaken --bump-revision 0
 kill -STOP "$(cat "$DIR/operator.pid")"
 kube up "$STORE"
 request_drain overtaken
+k patch nodepolicy restore --type merge -p '{"spec": {"expireAfter": "30d"}}' >/dev/null
 write_until "$LOST"
 kill -CONT "$(cat "$DIR/operator.pid")"
 evicts overtaken
+wait_for "overtaken: the operator sees the edited policy" 60 true get "$OPS/nodepolicies/restore" '.status.observedGeneration == .metadata.generation'
 
 back_up restarted
 lose_drain
