@@ -11,6 +11,7 @@ use std::time::Duration;
 use server::pb::etcdserverpb::PutRequest;
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::hosts::Hosts;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::surroundings::deny_here;
 use crate::common::{Connection, soon};
@@ -95,4 +96,14 @@ fn only_a_first_start_needs_a_valid_initial_cluster() {
     let (running, lines) = Running::ready(&mut malformed);
     lines.find("malformed --initial-cluster");
     running.end("TERM");
+}
+
+/// Test fixtures set such timers, to start quickly.
+#[tokio::test]
+async fn a_member_serves_with_the_shortest_timers() {
+    for (heartbeat_ms, election_ms) in [(1, 5), (1, 7), (2, 10), (3, 15)] {
+        let mut hosts = Hosts::with_topology("");
+        hosts.start(0, 1, &format!("--heartbeat-interval={heartbeat_ms} --election-timeout={election_ms}"));
+        hosts.put(0, "k", "v").await;
+    }
 }

@@ -162,6 +162,8 @@ async fn elect_if_alone(group: &Group) -> Result<()> {
 /// # Errors
 /// [`Error::Storage`] if openraft rejects the configuration.
 pub(in crate::consensus) fn raft_config(store: &StoreConfig) -> Result<Config> {
+    // openraft requires `heartbeat_interval` < min < max, which rounding would break for timeouts under 16 ms.
+    let election_timeout_min = (store.election_ms / 4).max(store.election_ms / 5 + 1);
     let config = Config {
         cluster_name: format!("{:x}", store.identity.origin.cluster_id),
         // `drive_heartbeats` triggers them.
@@ -170,8 +172,8 @@ pub(in crate::consensus) fn raft_config(store: &StoreConfig) -> Result<Config> {
         heartbeat_interval: store.heartbeat_ms.max(store.election_ms / 5),
         // openraft waits for a leader lease first, then for the drawn timeout: so a member campaigns 0.75 to
         // 1 election timeouts after the last heartbeat.
-        election_timeout_min: store.election_ms / 4,
-        election_timeout_max: store.election_ms / 2,
+        election_timeout_min,
+        election_timeout_max: (store.election_ms / 2).max(election_timeout_min + 1),
         snapshot_policy: SnapshotPolicy::Never,
         // Only `purge` decides which entries to drop.
         max_in_snapshot_log_to_keep: u64::MAX,
