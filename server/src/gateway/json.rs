@@ -114,8 +114,8 @@ fn has_messages(field: &FieldDescriptor) -> bool {
 }
 
 /// Deserializes the JSON value of a protobuf field of type `kind`, single or repeated. Applies the protobuf
-/// JSON rules that the libraries omit: no field may occur twice, under either of its names, and a quoted
-/// number may use any JSON number syntax.
+/// JSON rules that the libraries omit: no field may occur twice, under either of its names, a quoted
+/// number may use any JSON number syntax, and base64 may have line breaks.
 struct Fitting<'a> {
     kind: &'a Kind,
     /// The value's JSON nesting depth.
@@ -134,7 +134,13 @@ impl<'de> DeserializeSeed<'de> for Fitting<'_> {
                 serde_json::Deserializer::from_str(text).deserialize_any(self).map_err(Error::custom)
             }
             Kind::Message(_) => value.deserialize_any(self),
-            Kind::String | Kind::Bytes | Kind::Enum(_) => Value::deserialize(value),
+            Kind::String | Kind::Enum(_) => Value::deserialize(value),
+            Kind::Bytes => match Value::deserialize(value)? {
+                Value::String(text) => unwrap_base64(text)
+                    .map(Value::String)
+                    .ok_or_else(|| Error::custom("invalid base64 padding")),
+                other => Ok(other),
+            },
             _ => Ok(match Value::deserialize(value)? {
                 Value::String(text) => {
                     let number = text.parse::<Number>();
@@ -182,6 +188,17 @@ impl<'de> Visitor<'de> for Fitting<'_> {
         }
         Ok(Value::Object(fields))
     }
+}
+
+/// Removes the line breaks from base64; `None` if etcd rejects its padding. Go's protojson expects padding if
+/// and only if the length is a multiple of four, line breaks included.
+fn unwrap_base64(mut text: String) -> Option<String> {
+    let expects_padding = text.len().is_multiple_of(4);
+    if text.contains('\n') || text.contains('\r') {
+        text.retain(|letter| !matches!(letter, '\n' | '\r'));
+    }
+    let is_valid = if expects_padding { text.len().is_multiple_of(4) } else { !text.ends_with('=') };
+    is_valid.then_some(text)
 }
 
 /// Appends a message of `kind` to `text`.

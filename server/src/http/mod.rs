@@ -73,6 +73,9 @@ pub fn client_router(view: View, access: Arc<Access>, pages: Pages) -> Router {
 /// Passes a request to the JSON gateway. Rejects it if the client would authenticate by its certificate's
 /// common name, which gateway calls do not carry.
 async fn to_gateway(request: axum::extract::Request) -> Response {
+    if let Some(redirect) = redirect_to_clean_path(request.uri()) {
+        return redirect;
+    }
     if request.extensions().get::<gateway::Calls>().is_some_and(|calls| calls.loses_name) {
         return error(
             StatusCode::BAD_REQUEST,
@@ -138,17 +141,27 @@ async fn probing() -> String {
     format!("{{\"OK\":true,\"Now\":\"{}\"}}\n", crate::logging::time_text(crate::util::clock::since_epoch()))
 }
 
-/// Responds with 404, or, as in Go, redirects a path with repeated slashes. Those come from endpoints
-/// configured with a trailing slash.
 async fn not_found(uri: Uri) -> Response {
+    redirect_to_clean_path(&uri).unwrap_or_else(not_found_page)
+}
+
+/// Redirects a path with repeated slashes, `.` or `..`, as Go's `ServeMux` does. Repeated slashes come from
+/// endpoints that are configured with a trailing slash. `None` if the path is clean.
+fn redirect_to_clean_path(uri: &Uri) -> Option<Response> {
     // A browser would read a backslash as a slash, and what follows as a host.
-    if !uri.path().contains("//") || uri.path().contains('\\') {
-        return not_found_page();
+    let path = uri.path().strip_prefix('/').filter(|path| !path.contains('\\'))?;
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => _ = segments.pop(),
+            _ => segments.push(segment),
+        }
     }
-    let mut path: Vec<char> = uri.path().chars().collect();
-    path.dedup_by(|one, other| (*one, *other) == ('/', '/'));
+    segments.extend(path.ends_with('/').then_some(""));
+    let clean = segments.join("/");
     let query = uri.query().map_or_else(String::new, |query| format!("?{query}"));
-    Redirect::temporary(&(String::from_iter(path) + &query)).into_response()
+    (clean != path).then(|| Redirect::temporary(&format!("/{clean}{query}")).into_response())
 }
 
 /// Go's 404 page.

@@ -171,6 +171,38 @@ fn requests_and_answers_are_json() {
 }
 
 #[test]
+fn base64_and_paths_are_read_as_in_go() {
+    with_gateway(async |address| {
+        for (value, want, why) in [
+            ("YWJj\nZGVm\r\n", Some("YWJjZGVm"), "line breaks"),
+            ("YWJj\neA", Some("YWJjeA=="), "a line break and no padding"),
+            ("YWJj\r\neA==\r\n", Some("YWJjeA=="), "padding at a length of twelve"),
+            ("eA==\n", None, "padding at a length of five"),
+            ("eA\r\n", None, "no padding at a length of four"),
+            ("eA=", None, "incomplete padding"),
+            ("YWJj ZGVm", None, "a space"),
+        ] {
+            let (status, _) = post(address, "/v3/kv/put", json!({"key": "aw==", "value": value})).await;
+            assert_eq!(status, if want.is_some() { 200 } else { 400 }, "{why}");
+            let (_, got) = post(address, "/v3/kv/range", json!({"key": "aw=="})).await;
+            assert!(want.is_none_or(|want| got["kvs"][0]["value"] == want), "{why}: {got}");
+        }
+        for (path, want) in [
+            ("/v3//kv/range", Some("/v3/kv/range")),
+            ("//v3/kv/range?a=b", Some("/v3/kv/range?a=b")),
+            ("/v3/./lease/../kv/range//", Some("/v3/kv/range/")),
+            ("/v3/../..//example.test", Some("/example.test")),
+            ("/v3/kv/range/", None),
+        ] {
+            let response = ask(address, "POST", path, &[], Full::new(Bytes::new())).await;
+            let location = response.headers().get("location").map(|it| it.to_str().expect("text"));
+            let status = if want.is_some() { 307 } else { 404 };
+            assert_eq!((response.status().as_u16(), location), (status, want), "{path}");
+        }
+    });
+}
+
+#[test]
 fn a_stream_is_a_line_for_each_message() {
     with_gateway(async |address| {
         let create = json!({"create_request": {"key": "dw==", "range_end": "eA=="}}).to_string();
