@@ -2,6 +2,9 @@
 //!
 //! A member that was down may not know its leader, which was added meanwhile, and cannot learn of it from a
 //! connection that it rejects. So after such a rejection it requests the member lists of the peers that it knows.
+//!
+//! Those may all be down, or as outdated. So the hosts in the flags count too, while a member has found no quorum
+//! for some seconds since its start. They do not count at other times, since flags often list former hosts.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -13,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::config::Url;
 use crate::tls::{self, Tls};
+use crate::util::flag::Flag;
 use crate::util::task::spawn;
 
 /// Minimum time between two polls of the peers. Anyone with a public certificate can cause one.
@@ -23,9 +27,10 @@ const REPORT_TTL: Duration = Duration::from_secs(10);
 /// The other members, during one start of this member.
 pub(crate) struct Roster {
     tls: Arc<Tls>,
-    /// The other members' peer URLs in the flags, which count until the store is open.
+    /// The other members' peer URLs in the flags. They count until the store is open, and while `is_late`.
     listed: Vec<String>,
-    store: OnceLock<Store>,
+    /// The store, and `is_late`: raised while this member is overdue to find its first quorum.
+    store: OnceLock<(Store, Flag)>,
     polled_at: Mutex<Option<Instant>>,
     /// The peer URLs that peers have reported, each with the time.
     reported: Mutex<Vec<(Instant, String)>>,
@@ -45,15 +50,19 @@ impl Roster {
         Some(roster)
     }
 
-    /// Takes the members from `store` from now on.
-    pub(crate) fn follow(&self, store: &Store) {
-        self.store.get_or_init(|| store.clone());
+    /// Takes the members from `store` from now on, and also from the flags while `is_late` is raised.
+    pub(crate) fn follow(&self, store: &Store, is_late: Flag) {
+        self.store.get_or_init(|| (store.clone(), is_late));
     }
 
     fn known_urls(&self) -> Vec<String> {
-        let Some(store) = self.store.get() else { return self.listed.clone() };
+        let Some((store, is_late)) = self.store.get() else { return self.listed.clone() };
         let others = store.members().into_iter().filter(|member| member.id != store.member_id());
-        others.flat_map(|member| member.peer_urls).collect()
+        let mut urls = Vec::from_iter(others.flat_map(|member| member.peer_urls));
+        if is_late.is_raised() {
+            urls.extend(Vec::from_iter(self.listed.iter().filter(|url| !urls.contains(url)).cloned()));
+        }
+        urls
     }
 
     async fn poll(&self, url: String, store: &Store) {
@@ -84,7 +93,7 @@ impl tls::Roster for Roster {
     }
 
     fn note_unknown(self: Arc<Self>) {
-        let Some(store) = self.store.get().cloned() else { return };
+        let Some((store, _)) = self.store.get().cloned() else { return };
         let mut polled_at = self.polled_at.lock();
         if polled_at.is_some_and(|at| at.elapsed() < POLL_PAUSE) {
             return;

@@ -117,7 +117,7 @@ async fn serve(
         })
     };
     life::live_once(start, force, accept, |mut member| {
-        roster.iter().for_each(|roster| roster.follow(member.store()));
+        roster.iter().for_each(|roster| roster.follow(member.store(), member.is_late.flag()));
         spawn(super::directory_size::keep_measuring(
             Arc::clone(&disk),
             Arc::clone(&member.metrics.disk),

@@ -71,7 +71,7 @@ impl Members {
 pub(super) fn not_a_member() -> Rejection {
     Rejection::new(
         "tls: the certificate is for no other member's host",
-        "add the member first, with a peer URL that its certificate covers, or set --peer-trusted-ca-file to the cluster's CA",
+        "add the member first, with a peer URL that its certificate covers; if this member has missed that change, restart it with the URL in --initial-cluster; or set --peer-trusted-ca-file to the cluster's CA",
     )
 }
 

@@ -215,6 +215,46 @@ fn without_a_peer_ca_a_member_learns_of_a_new_host_from_its_peers() {
 }
 
 #[test]
+fn without_a_peer_ca_the_flags_count_until_a_quorum_is_found() {
+    let (mut hosts, system) = (https_hosts(), Authority::new("system"));
+    let flags = without_ca(&hosts, &system, "127.0.0.1") + " --strict-reconfig-check=false";
+    (0..3).for_each(|n| spawn_with_system_ca(&mut hosts, n, 3, &flags));
+    hosts.until_serving(&[0, 1, 2]);
+    let (old, new) = (hosts.peer_url(1), hosts.peer_url(1).replace("127.0.0.1", "localhost"));
+    let update = async |hosts: &Hosts, via: usize, url: &str| {
+        let mut client = ClusterClient::new(hosts.connect(via).await);
+        let list = soon(client.member_list(MemberListRequest { linearizable: true })).await.expect("listed");
+        let member = list.into_inner().members.into_iter().find(|member| member.name == "m1");
+        let update = MemberUpdateRequest { id: member.expect("a member").id, peer_ur_ls: vec![url.into()] };
+        soon(client.member_update(update)).await.expect("updated");
+    };
+    run(async {
+        hosts.stop(2);
+        hosts.put(0, "k", "two").await;
+        update(&hosts, 0, &new).await;
+        hosts.put(1, "k", "moved").await;
+        [0, 1].into_iter().for_each(|n| hosts.kill(n));
+        let cluster = hosts.initial_cluster(&[0, 1, 2]).replace(&old, &new);
+        let moved = without_ca(&hosts, &system, "localhost");
+        spawn_with_system_ca(
+            &mut hosts,
+            1,
+            0,
+            &format!("{moved} {cluster} --initial-advertise-peer-urls={new}"),
+        );
+        spawn_with_system_ca(&mut hosts, 2, 0, &format!("{flags} {cluster}"));
+        hosts.until_serving(&[1, 2]);
+        hosts.put(2, "k", "a quorum").await;
+
+        // Now only the flags have the host.
+        update(&hosts, 2, &old).await;
+        let former = system.issue("former", "localhost", |_| {});
+        eventually("a rejection", async || (!accepts(&hosts, 2, &system, Some(&former)).await).then_some(()))
+            .await;
+    });
+}
+
+#[test]
 fn with_the_insecure_flag_any_peer_is_accepted() {
     let (mut hosts, system) = (https_hosts(), Authority::new("system"));
     let flags = without_ca(&hosts, &system, "127.0.0.1") + " --peer-insecure-accept-any";

@@ -75,6 +75,8 @@ pub struct Member {
     shedding: Flag,
     /// Raised once a quorum knows this member, and it can serve.
     has_joined: FlagPole,
+    /// Raised from [`JOINING_MAX`] after the start until this member has joined.
+    pub(super) is_late: FlagPole,
     health: HealthReporter,
     executor: Executor,
     connections: Connections,
@@ -130,6 +132,7 @@ impl Member {
             leaderless: leaderless.flag(),
             shedding: shedding.flag(),
             has_joined: FlagPole::new(),
+            is_late: FlagPole::new(),
             health: HealthReporter::new(),
             executor: Executor::default(),
             connections: Connections::new(&settings.listen, Executor::default()).of_store(store.clone()),
@@ -186,8 +189,9 @@ impl Member {
                 if let Err(error) = self.store.check_recovered() {
                     tracing::warn!(%error, "rejecting client requests until a leader confirms the log");
                 }
+                self.is_late.set(true);
                 // It publishes its name and URLs as soon as there is a quorum.
-                let has_joined = self.has_joined.clone();
+                let (has_joined, is_late) = (self.has_joined.clone(), self.is_late.clone());
                 let (store, mut stopping) = (self.store.clone(), self.stopping.clone());
                 spawn(async move {
                     tokio::select! {
@@ -195,6 +199,7 @@ impl Member {
                         () = stopping.raised() => {}
                         joined = store.joined() => has_joined.set(joined.is_ok()),
                     }
+                    is_late.set(false);
                 });
             }
         }
