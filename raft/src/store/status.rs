@@ -89,10 +89,11 @@ impl Store {
     pub fn status(&self) -> Status {
         let group = self.home().status();
         let stats = self.parts.engine.stats();
+        let in_use_bytes = self.parts.engine.retained_bytes().min(stats.db_size_bytes);
         let state = self.parts.applied.summary();
         Status {
             db_size: i64::try_from(stats.db_size_bytes).unwrap_or(i64::MAX),
-            db_size_in_use: i64::try_from(stats.db_size_in_use_bytes).unwrap_or(i64::MAX),
+            db_size_in_use: i64::try_from(in_use_bytes).unwrap_or(i64::MAX),
             log_held_bytes: stats.log_held_bytes,
             leader: group.leader,
             raft_term: group.term,

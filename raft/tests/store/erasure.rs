@@ -80,6 +80,32 @@ async fn the_watch_history_and_an_absent_member_are_reported() {
     crate::harness::wait_while(Duration::from_secs(1), || holds(&cluster, 1, PASSWORD)).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_defragmentation_frees_what_the_status_calls_reclaimable() {
+    for (members, division) in [(1, Division::default()), (3, three())] {
+        let cluster = start(Cluster::divided(members, &division)).await;
+        if division == three() {
+            spread(&cluster).await;
+        }
+        let server = cluster.server(1);
+        for later_writes in [1, 0] {
+            for _ in 0..20 {
+                server.put("c", &"x".repeat(5000)).await;
+            }
+            server.store.compact(server.put("b", "").await).await.unwrap();
+            for _ in 0..later_writes {
+                server.put("later", "").await;
+            }
+            let before = server.store.status();
+            server.store.defragment().await.unwrap();
+            let after = server.store.status();
+            // The defragmentation itself writes a table and some log entries.
+            assert!(after.db_size < before.db_size_in_use + 10_000, "{before:?}, then {after:?}");
+            assert_eq!(after.db_size_in_use, after.db_size, "{later_writes} later writes, {division:?}");
+        }
+    }
+}
+
 /// The steps of "Sensitive values" in docs/operate/compression.md.
 #[tokio::test(start_paused = true)]
 async fn the_manuals_recipe_removes_fragments_from_dictionaries() {

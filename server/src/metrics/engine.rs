@@ -13,6 +13,11 @@ const C: MetricType = MetricType::COUNTER;
 
 const TABLE: &Table = &[
     ("keelson_engine_memtable_bytes", G, "Size of the memtables in bytes."),
+    (
+        "keelson_engine_live_bytes",
+        G,
+        "Size of the index and of the stored values that it references, in bytes.",
+    ),
     ("keelson_engine_tables", G, "Number of index tables."),
     ("keelson_engine_table_bytes", G, "Size of the index tables on disk in bytes."),
     ("keelson_engine_log_segments", G, "Number of sealed log segments that are still in use."),
@@ -59,6 +64,7 @@ impl Collector for EngineCollector {
 fn value(name: &str, stats: &Stats, is_short: bool) -> Option<f64> {
     let count = match name {
         "keelson_engine_memtable_bytes" => stats.memtable_bytes,
+        "keelson_engine_live_bytes" => stats.db_size_in_use_bytes,
         "keelson_engine_tables" => stats.tables,
         "keelson_engine_table_bytes" => stats.table_bytes,
         "keelson_engine_log_segments" => stats.sealed_segments,

@@ -35,7 +35,7 @@ pub(super) async fn run(server: &Server, content: Content, all: &Options) -> Res
     };
     let filled = Filled::new(&options, Some(TRAINING_PAUSE)).await?;
     let before = server.settled().await?;
-    let stored = server.status().await?.db_size_in_use as f64 / filled.user_bytes as f64;
+    let stored = server.stored_bytes().await? / filled.user_bytes as f64;
     let mut figures = vec![
         (FILLED, "user MiB", mib(filled.user_bytes)),
         (FILLED, STORED, stored),

@@ -72,7 +72,7 @@ async fn fill(server: &Server, keys: &Keys, values: &Values) -> Result<Figures, 
     }
     server.settled().await?;
     let live_bytes = values.taken_bytes() + keys.count * KEY_BYTES as u64;
-    let stored = server.status().await?.db_size_in_use as f64 / live_bytes as f64;
+    let stored = server.stored_bytes().await? / live_bytes as f64;
     Ok(vec![("pods, written once", "user MiB", mib(live_bytes)), ("pods, written once", STORED, stored)])
 }
 

@@ -84,6 +84,15 @@ impl Server {
         Ok(StatusResponse::decode(connection.unary(path::STATUS, frame(&StatusRequest {})).await?)?)
     }
 
+    /// Bytes of the leader's index, and of the values that it references.
+    pub(super) async fn stored_bytes(&self) -> Result<f64, Failure> {
+        let metrics = scrape(self.port);
+        match metrics.and_then(|metrics| metric_sum(&metrics, "keelson_engine_live_bytes")) {
+            Some(bytes) => Ok(bytes),
+            None => Ok(self.status().await?.db_size_in_use as f64),
+        }
+    }
+
     /// Bytes of a member's directory, on average.
     pub(super) fn disk_bytes(&self) -> u64 {
         trial::disk_bytes(&self.options.data(self.side)) / u64::from(self.options.members)

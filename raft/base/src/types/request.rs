@@ -439,7 +439,8 @@ pub struct Alarm {
 pub struct Status {
     /// Bytes of kept records and tables, but for [`Status::log_held_bytes`].
     pub db_size: i64,
-    /// The same without what compaction hides.
+    /// The same without the dead bytes that a defragmentation is sure to free. Those in a log segment that
+    /// watches or a restart still need count as in use.
     pub db_size_in_use: i64,
     /// Bytes of the log that are kept only because another member may lack them.
     pub log_held_bytes: u64,

@@ -70,11 +70,11 @@ impl Samples {
         let mut before = Totals::read(metrics, store.revision());
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let (now, stats) = (Totals::read(metrics, store.revision()), store.engine().stats());
+            let (now, status) = (Totals::read(metrics, store.revision()), store.status());
             self.push(Sample {
                 time_ms: store.wall_time_ms(),
-                db_bytes: stats.db_size_bytes,
-                db_in_use_bytes: stats.db_size_in_use_bytes,
+                db_bytes: status.db_size.cast_unsigned(),
+                db_in_use_bytes: status.db_size_in_use.cast_unsigned(),
                 directory_bytes: metrics.disk.directory_bytes.get(),
                 ..now.since(&before)
             });

@@ -55,7 +55,7 @@ Keelson has no bbolt backend, so some metrics measure the nearest equivalent:
 | `etcd_disk_wal_fsync_duration_seconds` | time to write and sync one frame of the log |
 | `etcd_disk_backend_commit_duration_seconds` | time to write and sync one frame of the log, which stores the values, or of a step that flushes a memtable |
 | `etcd_mvcc_db_total_size_in_bytes` | retained log, runs and tables, without files awaiting reuse and `keelson_raft_log_held_bytes` |
-| `etcd_mvcc_db_total_size_in_use_in_bytes` | the index and the values that it references |
+| `etcd_mvcc_db_total_size_in_use_in_bytes` | the same without the dead space that a defragmentation is sure to free; a log segment that watches or a restart still need counts whole |
 | `etcd_server_slow_apply_total` | requests slower than `--warning-apply-duration` |
 
 The full list:
