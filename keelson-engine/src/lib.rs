@@ -78,7 +78,7 @@ mod values;
 
 #[doc(hidden)]
 pub use self::{
-    bulk::{Extent, Scratch, SortKey, Sorted, Sorter},
+    bulk::{Extent, Scratch, SortKey, Sorted, Sorter, Spool},
     cached::{Caches, Preloaded, cached_only, unless_cold},
     disk::sharing::CheckpointFile,
     engine::{

@@ -6,7 +6,7 @@
 //!
 //! READING ORDER
 //! 1. `files`: reads values in extents, and tests whether they are in the page cache.
-//! 2. `scratch`: temporary files, and their limits. `sort`: an external sort in those files.
+//! 2. `scratch`: temporary files, and their limits. `sort`: an external sort in those files. `spool`: a queue.
 //! 3. `staging`: distributes values to windows that each fit in memory. `windows`: reads those back.
 //!
 //! WHAT IT DOES NOT KNOW: keys, revisions, or what a job does with the values.
@@ -14,6 +14,7 @@
 mod files;
 mod scratch;
 mod sort;
+mod spool;
 mod staging;
 #[cfg(test)]
 mod tests;
@@ -24,5 +25,6 @@ pub(crate) use files::{PROBES, ValueFiles, is_cold, unverified};
 pub use scratch::Scratch;
 pub(crate) use scratch::{FILE_END, Permit};
 pub use sort::{SortKey, Sorted, Sorter};
+pub use spool::Spool;
 pub(crate) use staging::Staging;
 pub(crate) use windows::Windows;

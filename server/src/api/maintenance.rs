@@ -146,7 +146,10 @@ impl MaintenanceApi {
         request: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
         let call = self.0.begin(Method::MaintenanceDefragment, request.metadata())?;
-        let copies = crate::data_dir::other_copies(&self.0.checkpoints.data_dir);
+        let mut copies = crate::data_dir::other_copies(&self.0.checkpoints.data_dir);
+        if self.0.spools.are_in_use() {
+            copies.push("a long JSON response is in a temporary file; wait for its end");
+        }
         // Merges reclaim space continuously; this reclaims the rest. As in etcd, the response has no header.
         let done = self.0.store.defragment_beside(copies).await.map_err(|error| status(&error));
         call.answer(done.map(|()| DefragmentResponse { header: None }))

@@ -12,7 +12,7 @@
 //! * `range`: Range and RangeStream; `rows`: sends a message of any length in chunks; `framing`: gRPC's wire
 //!   format; `position`: finds message boundaries in a body.
 //! * `readers`: the thread for long reads; `apart`: builds large responses there; `read_ahead`: prepares the
-//!   next chunks of lists and snapshots on idle cores.
+//!   next chunks of lists and snapshots on idle cores; `spools`: buffers long responses on disk.
 //! * `recipes`: locks and elections, built on keys, leases and watches.
 //! * `activity`: load by client and key; `accounted`: classifies requests for it.
 //! * `checkpoints`: streams a member's files for a backup; `stalled`: aborts a stream whose client does not
@@ -56,6 +56,7 @@ mod rows;
 mod sets;
 mod snapshot;
 mod space;
+mod spools;
 mod stalled;
 mod translate;
 mod unary;
@@ -80,6 +81,7 @@ pub(crate) use nested::NestedTxn;
 pub(crate) use read_ahead::Workers;
 pub(crate) use readers::Readers;
 pub(crate) use snapshot::{POLICIES_KEY, StoredLease};
+pub(crate) use spools::Spools;
 pub(crate) use translate::{delete_range, pair, put, txn};
 
 /// Number of bytes by which a gRPC message may exceed `--max-request-bytes`.
@@ -100,6 +102,8 @@ pub struct Context {
     pub(crate) checkpoints: Checkpoints,
     /// Runs long reads on a dedicated thread.
     pub(crate) readers: Readers,
+    /// Buffers long responses of the JSON gateway on disk.
+    pub(crate) spools: Spools,
     /// The workers that decompress the next chunks of lists and snapshots.
     pub(crate) workers: Workers,
     /// Hashes recently returned to clients.
@@ -147,5 +151,10 @@ impl Services {
     /// The job queue for long reads.
     pub(crate) fn readers(&self) -> Readers {
         self.context.readers.clone()
+    }
+
+    /// The member's temporary files for long responses.
+    pub(crate) fn spools(&self) -> Spools {
+        self.context.spools.clone()
     }
 }

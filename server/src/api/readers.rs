@@ -10,8 +10,8 @@ use futures_util::FutureExt as _;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-/// Maximum number of queued or running jobs, apart from those of [`Readers::finish`]. Three API servers have
-/// up to 1,800 requests in flight.
+/// Maximum number of queued or running jobs, apart from spools and those of [`Readers::finish`].
+/// Three API servers have up to 1,800 requests in flight.
 const JOBS_MAX: usize = 2048;
 
 type Reading = Pin<Box<dyn Future<Output = ()> + Send>>;

@@ -1,6 +1,7 @@
 //! Converts the responses and errors of a gRPC call to HTTP responses with JSON bodies.
 //!
-//! A long unary response is converted while it is sent (see `long`), one top-level field at a time.
+//! A long unary response is first read to its end ([`Spools`]). It is then converted while it is sent (see
+//! `long`), one top-level field at a time.
 
 use std::sync::Arc;
 
@@ -11,13 +12,13 @@ use futures_util::{Stream, StreamExt as _, stream};
 use http::{HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::BodyExt as _;
 use prost_reflect::MessageDescriptor;
-use raft::Budget;
+use raft::Store;
 use serde::Serialize;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::{PREFIX_BYTES, json, long};
-use crate::api::Readers;
+use crate::api::{Readers, Spools};
 use crate::protocol::error::status;
 
 /// The longest message that is converted to JSON on the shard's thread, bytes.
@@ -151,10 +152,22 @@ pub(super) fn refused(status: &Status) -> Response {
 }
 
 /// The HTTP response for a unary call.
-pub(super) async fn whole(mut messages: Messages, writer: Writer, budget: Arc<Budget>) -> Response {
+pub(super) async fn whole(
+    mut messages: Messages,
+    writer: Writer,
+    store: &Store,
+    spools: &Spools,
+) -> Response {
     while messages.next_len().is_none() && messages.read().await.is_ok() {}
     if let Some(len) = messages.next_len().filter(|len| *len > SHORT_BYTES) {
         messages.come.advance(PREFIX_BYTES);
+        if messages.come.len() < len {
+            messages.body = match spools.buffer(store.engine(), messages.body, len).await {
+                Ok(body) => body,
+                Err(status) => return refused(&status),
+            };
+        }
+        let budget = Arc::clone(store.answers());
         let mut response = Response::new(Text::from_stream(long::chunks(messages, len, writer, budget)));
         response.headers_mut().extend([(header::CONTENT_TYPE, JSON), CALL_KIND]);
         return response;

@@ -3,8 +3,8 @@
 //! Any run of a message's top-level fields is a message of the same type. So each chunk is converted by itself,
 //! and joined to the one before it: `{"kvs":[a]}` and `{"kvs":[b],"count":"2"}` make `{"kvs":[a,b],"count":"2"}`.
 //!
-//! INVARIANT: the JSON is complete only if the call has succeeded. The HTTP status is sent before that is known,
-//! so a later error aborts the response.
+//! INVARIANT: the JSON is complete only if the call has succeeded. An error after the HTTP status aborts the
+//! response. That can happen if there was no room to spool it, or if its spool has expired.
 
 use std::sync::Arc;
 

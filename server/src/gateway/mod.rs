@@ -33,8 +33,8 @@ use answers::{Messages, Writer, refused};
 use requests::Values;
 use routes::Route;
 
-use crate::api::Readers;
 use crate::api::deadline::duration as timeout_of_header;
+use crate::api::{Readers, Spools};
 use crate::runtime::executor::Executor;
 
 /// The prefix of HTTP headers that become gRPC metadata.
@@ -58,8 +58,10 @@ pub(crate) struct Calls {
     /// Creates the handle that charges a request's bytes to the memory budget. Returns `None` if there is no
     /// budget.
     pub(crate) charge: Arc<dyn Fn() -> Option<raft::MemoryCharge> + Send + Sync>,
-    /// The memory budget for responses that clients have not read yet.
-    pub(crate) budget: Arc<raft::Budget>,
+    /// Has the memory budget for responses that clients have not read yet, and the directory for `spools`.
+    pub(crate) store: raft::Store,
+    /// Buffers long responses on disk.
+    pub(crate) spools: Spools,
     /// Runs the conversion of long messages to JSON.
     pub(crate) readers: Readers,
     /// Whether the client would authenticate by its certificate's common name. Gateway calls do not carry
@@ -96,14 +98,14 @@ pub(crate) async fn answer(request: axum::extract::Request) -> Response {
     let pieces =
         body.into_data_stream().map(|piece| piece.map_err(|error| Status::unknown(error.to_string())));
     let values = Values::new(pieces.boxed(), route.call.input(), calls.message_bytes_max);
-    let (writer, budget) =
-        (Writer::new(route.call.output(), calls.readers.clone()), Arc::clone(&calls.budget));
+    let writer = Writer::new(route.call.output(), calls.readers.clone());
+    let (store, spools) = (calls.store.clone(), calls.spools.clone());
     let messages = match call(route, calls, headers, values).await {
         Ok(messages) => messages,
         Err(status) => return refused(&status),
     };
     if route.method.is_unary() {
-        answers::whole(messages, writer, budget).await
+        answers::whole(messages, writer, &store, &spools).await
     } else {
         answers::streamed(messages, writer).await
     }

@@ -373,3 +373,29 @@ fn a_long_response_is_the_same_json_as_its_parts() {
         assert!(post(address, "/v3/kv/deleterange", &range).await.1 == want);
     });
 }
+
+#[test]
+fn a_slow_client_gets_its_whole_list_despite_a_compaction() {
+    with_gateway(async |address| {
+        let encode = |text: String| base64::Engine::encode(&base64::prelude::BASE64_STANDARD, text);
+        // More than the socket buffers hold.
+        let old = "b2xk".repeat(100_000);
+        for n in 0..80 {
+            let key = encode(format!("{}/{n}", ["a", "k", "z"][n % 3]));
+            assert_eq!(post(address, "/v3/kv/put", json!({"key": key, "value": old})).await.0, 200);
+        }
+        let all = json!({"key": "AA==", "range_end": "AA=="});
+        let list = ask(address, "POST", "/v3/kv/range", &[], Full::new(Bytes::from(all.to_string()))).await;
+        for (path, body) in [
+            ("kv/deleterange", all),
+            ("kv/compaction", json!({"revision": 82, "physical": true})),
+            ("maintenance/defragment", json!({})),
+        ] {
+            assert_eq!(post(address, &format!("/v3/{path}"), body).await.0, 200, "{path}");
+        }
+        let text = soon(list.into_body().collect()).await.expect("the whole body").to_bytes();
+        let list: Value = serde_json::from_slice(&text).expect("JSON");
+        let rows = list["kvs"].as_array().expect("rows");
+        assert_eq!(rows.iter().filter(|row| row["value"] == old).count(), 80);
+    });
+}

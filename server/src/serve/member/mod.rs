@@ -39,7 +39,7 @@ use super::request::clients::Clients;
 use super::request::front::{Front, Parts, Surface};
 use super::request::slow::{Remote, Slow};
 use crate::api::checkpoints::Checkpoints;
-use crate::api::{AskedHashes, Context, FarRevisions, Limits, Readers, Services, Workers};
+use crate::api::{AskedHashes, Context, FarRevisions, Limits, Readers, Services, Spools, Workers};
 use crate::auth::{Logins, Passwords};
 use crate::http::status::StatusPage;
 use crate::http::{self, Access, Pages, View};
@@ -61,6 +61,7 @@ pub struct Member {
     logins: Arc<Logins>,
     checkpoints: Checkpoints,
     readers: Readers,
+    spools: Spools,
     workers: Workers,
     hashes: Arc<AskedHashes>,
     far_revisions: Arc<FarRevisions>,
@@ -115,6 +116,7 @@ impl Member {
         let member = Member {
             logins: Arc::new(Logins::new(&settings.auth, passwords)),
             checkpoints,
+            spools: Spools::new(readers.clone()),
             readers,
             workers,
             hashes: Arc::default(),
@@ -271,6 +273,7 @@ impl Member {
             metrics: Arc::clone(&self.metrics),
             checkpoints: self.checkpoints.clone(),
             readers: self.readers.clone(),
+            spools: self.spools.clone(),
             workers: self.workers.clone(),
             hashes: Arc::clone(&self.hashes),
             far_revisions: Arc::clone(&self.far_revisions),

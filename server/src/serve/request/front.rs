@@ -377,7 +377,8 @@ impl Front {
                 let (store, client) = (self.parts.store.clone(), self.client);
                 Arc::new(move || store.charge_request(client))
             },
-            budget: Arc::clone(self.parts.store.answers()),
+            store: self.parts.store.clone(),
+            spools: self.parts.services.spools(),
             readers: self.parts.services.readers(),
             loses_name: certified.certified().is_some() && self.parts.store.has_auth(),
             executor: self.parts.executor.clone(),
