@@ -8,6 +8,7 @@ use raft::request::Range;
 use raft::{Division, Store};
 
 use crate::harness::cluster::Cluster;
+use crate::harness::logs::warnings_of;
 use crate::harness::{bytes, small};
 
 /// A value that is easy to find in the files.
@@ -125,6 +126,24 @@ async fn a_value_that_rots_is_brought_back_by_the_others() {
             last + 1 - first
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_gets_an_entry_that_was_corrupt_on_the_leader() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let follower = leader % 3 + 1;
+    cluster.kill(follower).await;
+    write(&cluster).await;
+    assert_eq!(rot(&cluster, leader, value(7).as_bytes(), ".seg").len(), 1);
+    let warnings = warnings_of(async {
+        cluster.open(follower).await;
+        healed(cluster.store(follower), async |store| store.revision() > 300).await;
+    })
+    .await;
+    assert_eq!(read(cluster.store(follower), 7).await, Ok(value(7)));
+    assert!(cluster.store(leader).metrics().mended > 0);
+    assert!(!warnings.iter().any(|line| line.contains("violates the API contract")), "{warnings:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -313,21 +313,21 @@ impl LogView {
     /// Reads a prefix of the entries with `from <= raft index < to`. Empty if entry `from` is missing.
     pub(super) async fn entries(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
         loop {
-            if let Some(entries) = self.entries_or_pause(from, to).await? {
+            if let Some(entries) = self.try_entries(from, to).await? {
                 return Ok(entries);
             }
+            Box::pin(tokio::time::sleep(RETRY_PAUSE)).await;
         }
     }
 
-    /// One attempt of [`LogView::entries`]. Returns `None`, after a pause, if the caller should retry.
-    async fn entries_or_pause(&self, from: u64, to: u64) -> io::Result<Option<Vec<Entry>>> {
+    /// One attempt of [`LogView::entries`]. Returns `None` if the caller should retry.
+    async fn try_entries(&self, from: u64, to: u64) -> io::Result<Option<Vec<Entry>>> {
         match self.read(from, to).await? {
             Err(error) if self.running.get().is_some_and(|lifecycle| !lifecycle.is_stopping()) => {
                 // The repair reports corruption.
                 if !error.is_corruption() {
                     tracing::warn!(%error, "failed to read the log; retrying");
                 }
-                Box::pin(tokio::time::sleep(RETRY_PAUSE)).await;
                 Ok(None)
             }
             read => read.map(Some).map_err(into_io),
@@ -387,14 +387,18 @@ impl RaftLogReader<TypeConfig> for LogStore {
         range: R,
     ) -> io::Result<Vec<EntryOf<TypeConfig>>> {
         let ((from, to), mut entries) = (bounds(&range), Vec::new());
-        loop {
-            let next = from + entries.len() as u64;
-            let chunk = if next < to { self.entries(next, to).await? } else { Vec::new() };
+        let Some(stored) = self.log.bounds(self.group) else { return Ok(entries) };
+        // The range may exceed the log at both ends, but nothing between them may be left out.
+        let (mut next, to) = (from.max(stored.purged.1), to.min(stored.last.1));
+        while next < to {
+            let chunk = self.entries(next, to).await?;
             if chunk.is_empty() {
-                return Ok(entries);
+                return Err(self.view().missing(next + 1));
             }
+            next += chunk.len() as u64;
             entries.extend(chunk);
         }
+        Ok(entries)
     }
 
     /// Returns placeholders. openraft calls this only for entries that it passes to the state machine, which
@@ -410,14 +414,22 @@ impl RaftLogReader<TypeConfig> for LogStore {
         }))
     }
 
+    /// Reads entries to replicate, or returns a placeholder if the first is unreadable or was truncated. The
+    /// network rejects that, and openraft starts the stream again. It allows nothing else: an error ends raft, an
+    /// empty result breaks its contract, and waiting for the repair would block every purge.
     async fn limited_get_log_entries(
         &mut self,
         start: u64,
         end: u64,
     ) -> io::Result<Vec<EntryOf<TypeConfig>>> {
-        // openraft waits for its replication tasks when leadership ends, so this must return. It retries after an empty result.
-        let stored = self.view().entries_or_pause(start.saturating_add(1), end.saturating_add(1)).await?;
-        stored.into_iter().flatten().map(entry_of).collect()
+        let (from, to) = (start.saturating_add(1), end.saturating_add(1));
+        let stored = self.view().try_entries(from, to).await?.unwrap_or_default();
+        if stored.is_empty() && from < to {
+            Box::pin(tokio::time::sleep(RETRY_PAUSE)).await;
+            let last_term = || self.log.bounds(self.group).map_or(0, |bounds| bounds.last.0);
+            return Ok(vec![placeholder(self.log.term_at(self.group, from).unwrap_or_else(last_term), from)]);
+        }
+        stored.into_iter().map(entry_of).collect()
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<VoteOf<TypeConfig>>> {
@@ -483,4 +495,35 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
 fn into_io(error: engine::Error) -> io::Error {
     io::Error::other(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::disk::MemoryDisk;
+    use engine::{Engine, Options};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_beyond_the_log_keep_openrafts_contract() {
+        let engine = Engine::open(Arc::new(MemoryDisk::new()), Options::default()).expect("opens").engine;
+        let log = Arc::clone(engine.log());
+        // As after a raft snapshot, the log starts in the middle.
+        let body = founding(&[1], (1, 1)).expect("encoded").0;
+        let entry = |index| Record { group: HOME, kind: Kind::Entry, term: 1, index, body: body.clone() };
+        log.append((5..=8).map(entry)).expect("appended");
+        log.purge(HOME, 1, 5);
+        let committer = Committer::new(Arc::clone(&log), Arc::new(|| ()), Arc::default());
+        let (mut store, mut reads) = LogStore::new(log, committer);
+        tokio::spawn(async move {
+            while let Some(read) = reads.next().await {
+                read.run();
+            }
+        });
+        let all = store.try_get_log_entries(..).await.expect("read");
+        assert_eq!(Vec::from_iter(all.iter().map(|entry| position(&entry.log_id).1)), [6, 7, 8]);
+        let truncated = store.limited_get_log_entries(8, 10).await.expect("an error would end raft");
+        assert_eq!(truncated, [placeholder(1, 9)]);
+        assert!(record_of(HOME, placeholder(1, 9)).is_err(), "it is never sent");
+    }
 }

@@ -80,11 +80,14 @@ pub fn founding(voters: &[u64], (term, index): (u64, u64)) -> Result<(Bytes, Sto
     Ok((record.body, StoredMembership::new(Some(log_id(term, index)), members)))
 }
 
-/// Converts an openraft entry of `group` to a log record.
+/// Converts an openraft entry of `group` to a log record, to store or send it. Fails for a [`placeholder`].
 pub(super) fn record_of(group: GroupId, entry: EntryOf<TypeConfig>) -> std::io::Result<Record> {
     let (term, index) = position(&entry.log_id);
     let body = match entry.payload {
         EntryPayload::Blank => Bytes::from_static(&[KIND_BLANK]),
+        EntryPayload::Normal(command) if command.body.is_empty() => {
+            return Err(std::io::Error::other(format!("entry {index} of group {group} could not be read")));
+        }
         EntryPayload::Normal(command) => command.body,
         EntryPayload::Membership(membership) => {
             Bytes::from([vec![KIND_MEMBERSHIP], formats::to_json(&membership)].concat())
@@ -100,7 +103,7 @@ pub(super) fn entry_of(stored: engine::log::Entry) -> std::io::Result<EntryOf<Ty
     Ok(Entry { log_id: log_id(stored.term, stored.index), payload })
 }
 
-/// Stands for the entry at raft index `index`. Its body is not valid, so no member would apply it by mistake.
+/// Stands for the entry at raft index `index`. Its body is not valid, so it is never stored, sent or applied.
 pub(super) fn placeholder(term: u64, index: u64) -> EntryOf<TypeConfig> {
     Entry {
         log_id: log_id(term, index),
