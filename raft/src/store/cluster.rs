@@ -7,17 +7,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::KeyRange;
 use sorted::internal::VecMap;
+use tokio::time::Instant;
 
 use super::Store;
 use crate::cluster::{until_left, until_voting};
 use crate::local::request_ms;
 use crate::types::request::{Member, MemberChange};
 use crate::types::sets::{FIRST_SET, SetId};
-use crate::types::{Boxed, Command, Error, HOME, Response, Result, boxed};
+use crate::types::{Boxed, Command, Error, Internal, Response, Result, boxed};
 
 /// Polling interval for a leadership transfer, in addition to the check at each leader change.
 const LEADER_CHECK_EVERY: Duration = Duration::from_millis(100);
-/// Interval of the checks whether the target of a transfer has caught up.
+/// Interval of the checks whether the target of a transfer has become an active voter.
 const TARGET_CHECK_EVERY: Duration = Duration::from_millis(5);
 
 impl Store {
@@ -41,8 +42,7 @@ impl Store {
         boxed(async move {
             self.check_root()?;
             if let MemberChange::Remove(id) = change {
-                let timeout = Duration::from_millis(request_ms(&self.parts.config));
-                return tokio::time::timeout(timeout, self.remove_member(id))
+                return tokio::time::timeout(self.request_timeout(), self.remove_member(id))
                     .await
                     .unwrap_or(Err(Error::Timeout));
             }
@@ -153,8 +153,8 @@ impl Store {
     /// starts while `to` is down, behind or still joining.
     ///
     /// # Errors
-    /// [`Error::Timeout`] if `to` does not lead within an election timeout; the group will soon have a leader
-    /// anyway. [`Error::SetChange`] if `to` is outside the first replica set.
+    /// [`Error::Timeout`] if `to` does not catch up, and this member then keeps its term; or if `to` does not win
+    /// its election within the request timeout. [`Error::SetChange`] if `to` is outside the first replica set.
     pub async fn move_leader(&self, to: u64) -> Result<()> {
         self.move_leader_boxed(to).await
     }
@@ -174,30 +174,36 @@ impl Store {
                 return Ok(());
             }
             let moved = async {
-                // A transfer interrupts writes even if it fails. To raft, a new member is a learner until it has
-                // caught up. openraft's target gives up if it lacks entries for a quarter of an election timeout.
-                let last = home.progress(to).map_or(0, |progress| progress.last);
-                let is_ready =
-                    || home.successors().contains(&to) && home.progress(to).is_some_and(|at| at.has >= last);
-                while home.leads_in().is_some() && !is_ready() {
+                // The evaluator pauses writes while it waits for the target, so the target first catches up
+                // without that. To raft, a new member is a learner until it has.
+                let deadline = Instant::now() + self.election_timeout();
+                while home.leads_in().is_some() && Instant::now() < deadline {
+                    if home.until_caught_up(to).await {
+                        self.parts.leaders.announce_request(to);
+                        // It gets no response; the group's state shows the outcome.
+                        let _ = self.parts.router.submit_internal(Internal::TransferLeader(to)).await;
+                        break;
+                    }
                     home.leader_changed_within(TARGET_CHECK_EVERY).await;
                 }
-                self.parts.leaders.announce_request(to);
-                self.parts.router.transfer_leader(HOME, to)?;
-                while home.leader() != Some(to) {
+                while home.is_handing_over() || home.leader().is_none() {
                     home.leader_changed_within(LEADER_CHECK_EVERY).await;
                 }
-                Ok(())
             };
-            tokio::time::timeout(self.election_timeout(), moved).await.unwrap_or(Err(Error::Timeout))
+            let _ = tokio::time::timeout(self.request_timeout(), moved).await;
+            if home.newest_leader() == Some(to) { Ok(()) } else { Err(Error::Timeout) }
         })
     }
 
     /// Transfers the leadership of each group that this member leads, if another member can take over. Call
-    /// it before a clean stop, to spare clients an election. Takes at most an election timeout, and returns
+    /// it before a clean stop, to spare clients an election. Takes at most the request timeout, and returns
     /// at once if no other member is up.
     pub async fn hand_over(&self) {
         self.parts.leaders.stop().await;
+    }
+
+    fn request_timeout(&self) -> Duration {
+        Duration::from_millis(request_ms(&self.parts.config))
     }
 
     fn election_timeout(&self) -> Duration {

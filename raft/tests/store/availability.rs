@@ -97,8 +97,9 @@ async fn a_leader_returns_after_a_failed_transfer_if_no_other_member_can_win() {
             cut_link(&cluster, from, to, true);
         }
         cluster.network.cut(target, true);
-        assert_eq!(cluster.store(leader).move_leader(target).await, Err(Error::Timeout));
-        sleep(ELECTION * 11 / 10).await;
+        let store = cluster.store(leader).clone();
+        let moved = tokio::spawn(async move { store.move_leader(target).await });
+        sleep(ELECTION * 21 / 10).await;
         assert_eq!(cluster.store(leader).raft_term(), term + 1, "it has stepped down");
         if restarts {
             cluster.kill(leader).await;
@@ -108,6 +109,7 @@ async fn a_leader_returns_after_a_failed_transfer_if_no_other_member_can_win() {
         }
         sleep(2 * ELECTION).await;
         timeout(ELECTION, cluster.server(a).put("k", "v")).await.expect("writes continue");
+        assert_eq!(moved.await.unwrap(), Err(Error::Timeout));
     }
 }
 

@@ -67,6 +67,57 @@ async fn a_transfer_waits_for_a_target_that_is_behind() {
     }
 }
 
+/// Runs `task` after `delay`, while clients of member 1 keep every group's batches in flight.
+async fn beside_writes<T>(cluster: &Cluster, delay: Duration, task: impl Future<Output = T>) -> T {
+    let write = async |key| loop {
+        _ = cluster.store(1).put(put(key, "v")).await;
+        sleep(ELECTION / 50).await;
+    };
+    tokio::select! {
+        biased;
+        _ = futures_util::future::join_all(["a", "b", "c"].map(write)) => unreachable!("they never end"),
+        output = async { sleep(delay).await; task.await } => output,
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_succeeds_despite_slow_syncs() {
+    for (slow, is_stop) in [(&[3][..], false), (&[1, 2, 3], false), (&[2, 3], true), (&[1, 2, 3], true)] {
+        for phase in 0..6 {
+            let cluster = division::settled().await;
+            slow.iter().for_each(|id| _ = cluster.server(*id).sync_time.send_replace(ELECTION * 3 / 10));
+            let (store, why) = (cluster.store(1), format!("slow: {slow:?}, stop: {is_stop}, phase {phase}"));
+            let (term, delay) = (store.raft_term(), ELECTION + ELECTION / 19 * phase);
+            if is_stop {
+                beside_writes(&cluster, delay, store.hand_over()).await;
+                assert!(matches!(store.leader(), Some(2 | 3)), "{why}: {:?}", store.leader());
+            } else {
+                assert_eq!(beside_writes(&cluster, delay, store.move_leader(3)).await, Ok(()), "{why}");
+                assert_eq!(store.leader(), Some(3), "{why}");
+            }
+            assert_eq!(store.raft_term(), term + 1, "{why}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_keeps_its_term_if_its_target_misses_the_last_batch() {
+    let cluster = division::settled().await;
+    let (store, term) = (cluster.store(1), cluster.store(1).raft_term());
+    cluster.network.delay(3, ELECTION / 10);
+    cluster.server(1).put("a", "v").await;
+    let fault = async {
+        // The target has synced the entries from before the request, and its response is on the way.
+        sleep(ELECTION * 3 / 20).await;
+        cluster.server(3).sync_time.send_replace(5 * ELECTION);
+        cluster.server(1).put("a", "w").await;
+    };
+    assert_eq!(tokio::join!(store.move_leader(3), fault).0, Err(raft::Error::Timeout));
+    timeout(ELECTION / 10, cluster.server(1).put("a", "x")).await.expect("writes go on");
+    sleep(10 * ELECTION).await;
+    assert_eq!((store.leader(), store.raft_term()), (Some(1), term));
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_source_or_target_of_a_transfer_can_be_removed_meanwhile() {
     for (removed, rest) in [(1, [2, 3]), (2, [1, 3])] {

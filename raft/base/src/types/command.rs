@@ -114,7 +114,8 @@ pub enum Internal {
     RemoveLost(u64),
     /// Creates the groups that the cluster is founded with, and assigns their ranges.
     CreateInitialGroups,
-    /// Finishes the batches in flight, then transfers leadership to this member. It gets no response.
+    /// Finishes the batches in flight, then transfers leadership to this member if it catches up. It gets no
+    /// response: its reply is dropped once the transfer has started, or will not start.
     TransferLeader(u64),
     /// A barrier in the queue: once it is reached, all renewals that arrived before lease time `upto_ms` have
     /// been evaluated, so leases due by then may expire. It gets no response.

@@ -23,12 +23,12 @@ use engine::log::GroupId;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use sorted::internal::VecMap;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::router::Router;
 use crate::consensus::{Group, GroupSet};
 use crate::transport::{Lane, kinds};
-use crate::types::{Boxed, FormatVersion, HOME, boxed, codec};
+use crate::types::{Boxed, Error, FormatVersion, HOME, boxed, codec};
 pub(crate) use disk_probe::DiskProbe;
 use place::{LedGroup, Reason, View, place};
 #[cfg(test)]
@@ -36,7 +36,7 @@ pub(crate) use probe::Reachability;
 pub(crate) use probe::ReachabilityProbe;
 pub(crate) use tiebreakers::Tiebreakers;
 
-/// Maximum number of entries by which the preferred leader may lag and still take over.
+/// Maximum number of entries by which a candidate may lag and still count as caught up.
 const LAG_ENTRIES_MAX: u64 = 64;
 /// Polling interval while waiting for a leadership transfer to complete.
 const HANDOVER_PAUSE: Duration = Duration::from_millis(5);
@@ -122,17 +122,20 @@ impl Leaders {
         }
     }
 
-    /// Starts the transfers that are due, and waits for the new leaders, for an election timeout at most.
+    /// Starts the transfers that are due, and waits for the new leaders, for the request timeout at most.
     pub(crate) async fn hand_over(&self) {
         let mut led = self.groups.all();
         led.retain(|group| group.leads_in().is_some());
+        // The outgoing leader is reported for as long as its transfer's election may take.
+        let is_electing = |group: &Group| group.leader().is_none() && group.reported_status().leader != 0;
         let handed_over = async {
-            while self.check().await || led.iter().any(|group| group.leader().is_none()) {
+            while self.check().await || led.iter().any(is_electing) {
                 sleep(HANDOVER_PAUSE).await;
             }
+            if led.iter().all(|group| group.leader().is_some()) { Ok(()) } else { Err(Error::NoLeader) }
         };
-        if timeout(self.election, handed_over).await.is_err() {
-            tracing::warn!("failed to transfer leadership within the election timeout");
+        if let Err(error) = self.router.with_timeout(handed_over).await {
+            tracing::warn!(%error, "failed to transfer leadership");
         }
         for group in led {
             if let Some(to) = group.leader().filter(|to| *to != group.member()) {
@@ -160,11 +163,12 @@ impl Leaders {
             // learn of them.
             let lacks_cuts =
                 led.id != HOME && (is_retry || led.is_starting || view.fitness.handicap.lacks_home);
-            if reason == Reason::Stalled || lacks_cuts && reason != Reason::Preferred {
-                group.transfer_leader(to).await;
-            } else {
+            if reason != Reason::Stalled && (!lacks_cuts || reason == Reason::Preferred) {
                 // If the evaluator is gone, so is this leader.
                 let _ = self.router.transfer_leader(led.id, to);
+            } else if reason == Reason::Stalled || group.until_caught_up(to).await {
+                // A stalled leader has no writes to lose by a failed transfer.
+                group.transfer_leader(to).await;
             }
         }
         !placed.is_empty()

@@ -39,7 +39,8 @@ pub(super) struct LedGroup {
     pub(super) preferred: Option<u64>,
     /// The member that an operator has chosen as the leader. Being a tiebreaker does not count against it.
     pub(super) requested: Option<u64>,
-    /// The candidates that have not caught up with the log. A tiebreaker does not make way for them.
+    /// The candidates that have not caught up with the log. Writes would pause until they have, so they
+    /// come last, and are never [`Reason::Fitter`].
     pub(super) lagging: BTreeSet<u64>,
     /// Whether this member must give up the group's leadership now because it was removed from the cluster.
     /// It leaves the home group last.
@@ -70,7 +71,7 @@ fn successor(view: &View, group: &LedGroup) -> Option<(u64, Reason)> {
         if group.requested == Some(id) {
             peer.theirs.ignore_tiebreaker();
         }
-        if group.requested == Some(view.member) || group.lagging.contains(&id) {
+        if group.requested == Some(view.member) {
             peer.ours.ignore_tiebreaker();
         }
         Some(peer)
@@ -78,7 +79,8 @@ fn successor(view: &View, group: &LedGroup) -> Option<(u64, Reason)> {
     let best = |reason, qualifies: &dyn Fn(&Probed) -> bool| {
         let peers = group.candidates.iter().filter_map(|id| Some((*id, probed(*id)?)));
         let able = peers.filter(|(_, peer)| peer.theirs.can_lead() && qualifies(peer));
-        able.min_by_key(|(_, peer)| peer.theirs.penalty()).map(|(id, _)| (id, reason))
+        let (id, _) = able.min_by_key(|(id, peer)| (group.lagging.contains(id), peer.theirs.penalty()))?;
+        (reason != Reason::Fitter || !group.lagging.contains(&id)).then_some((id, reason))
     };
     if view.fitness.is_stalled {
         // This member cannot record its vote, so the successor needs a majority without it.
@@ -157,6 +159,8 @@ fn a_tiebreaker_leads_only_if_no_other_member_can_or_on_request() {
         ([stopping, far, stopping], None, None, [Some((2, Leaving)); 2], "unless it alone is left"),
         ([far, slow, fit], None, None, [Some((3, Fitter)); 2], "it hands over to the fittest"),
         ([far, fit, fit], None, Some(2), [Some((3, Fitter)); 2], "that has caught up"),
+        ([far, fit, stopping], None, Some(2), [None, None], "and waits until one has"),
+        ([stopping, fit, slow], None, Some(2), [Some((3, Leaving)); 2], "a stop prefers one that has"),
         ([far, cut_off, stopping], None, None, [None, None], "no other member can lead"),
         ([far, fit, slow], Some(1), None, [None, None], "it keeps what was requested"),
     ] {

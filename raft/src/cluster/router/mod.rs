@@ -233,7 +233,7 @@ impl Router {
         }
     }
 
-    async fn with_timeout<T>(&self, request: impl Future<Output = Result<T>>) -> Result<T> {
+    pub(crate) async fn with_timeout<T>(&self, request: impl Future<Output = Result<T>>) -> Result<T> {
         tokio::time::timeout(self.io.timeout, request).await.unwrap_or(Err(Error::Timeout))
     }
 

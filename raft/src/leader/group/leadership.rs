@@ -170,8 +170,8 @@ impl GroupEvaluator {
         }
     }
 
-    /// Waits until all batches have revisions, and transfers leadership unless the successor has failed
-    /// meanwhile.
+    /// Waits until all batches have revisions, and transfers leadership unless the successor fails to
+    /// catch up.
     async fn hand_over(&mut self, to: u64) -> Result<()> {
         let (order, mut numbered) = (self.order, self.io.progress.numbered.subscribe());
         loop {
@@ -183,7 +183,7 @@ impl GroupEvaluator {
                 () = self.inbox.keep_dropping_abandoned(check_interval(&self.io.config)) => {}
             }
         }
-        if !self.group.successors().contains(&to) {
+        if !self.group.until_caught_up(to).await {
             return Ok(());
         }
         self.group.transfer_leader(to).await;

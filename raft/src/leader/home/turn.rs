@@ -239,11 +239,14 @@ impl HomeEvaluator {
         let mut notes = Vec::new();
         let result = match request {
             Internal::TransferLeader(to) => {
-                // Batches in flight finish. Requests that still wait are dropped, and their routers retry at
-                // the new leader.
                 self.propose_and_drain(batch).await?;
-                self.group.transfer_leader(to).await;
-                return Err(Error::NoLeader);
+                if self.group.until_caught_up(to).await && !reply.as_ref().is_some_and(Reply::is_abandoned) {
+                    self.group.transfer_leader(to).await;
+                    // Requests that still wait are dropped, and their routers retry at the new leader.
+                    return Err(Error::NoLeader);
+                }
+                batch.lease_time_ms = self.lease_time_ms();
+                return Ok(());
             }
             Internal::Expire { upto_ms } => {
                 self.lessor.pass_barrier(upto_ms);

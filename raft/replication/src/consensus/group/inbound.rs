@@ -14,7 +14,8 @@ use engine::Engine;
 use engine::log::{GroupId, Log};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse,
+    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use openraft::type_config::alias::{LogIdOf, VoteOf};
 
@@ -85,6 +86,7 @@ impl RaftService {
             let response = match kind {
                 _ if participation == Participation::Suspended => None,
                 wire::TRANSFER_LEADER if participation == Participation::Leaving => None,
+                wire::PRE_VOTE if group.awaits_successor() => None,
                 wire::APPEND => {
                     let (bytes, request) = (message.len() as u64, wire::decode_append(message)?);
                     let ids =
@@ -106,8 +108,8 @@ impl RaftService {
                     raft.pre_vote(wire::decode(&message)?).await.ok().map(|response| wire::encode(&response))
                 }
                 wire::TRANSFER_LEADER => {
-                    let to = wire::decode(&message)?;
-                    group.note_transfer();
+                    let to: TransferLeaderRequest<TypeConfig> = wire::decode(&message)?;
+                    group.note_transfer(to.last_log_id().copied());
                     raft.handle_transfer_leader(to).await.ok().map(|response| wire::encode(&response))
                 }
                 wire::GONE => Some(wire::encode(&self.vote_if_caught_up(&group, wire::decode(&message)?))),
@@ -214,7 +216,7 @@ fn contradicts(id: (u64, u64), applied: (u64, u64), own_term: impl FnOnce() -> O
 async fn vote(group: &Group, mut request: VoteRequest<TypeConfig>) -> Option<VoteResponse<TypeConfig>> {
     if let Some(authority) = &mut request.leadership_transfer_from {
         // The successor's request may overtake the leader's notice.
-        group.note_transfer();
+        group.note_transfer(request.last_log_id);
         // A lease yields only to a transfer by its own leader.
         *authority = group.raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
     }

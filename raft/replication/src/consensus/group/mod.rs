@@ -67,8 +67,8 @@ pub struct Group {
     leading: Arc<Leading>,
     /// The last term in which this member started a leadership transfer; 0 if none.
     transfer_term: watch::Sender<u64>,
-    /// The status before the last leadership transfer that this member learned of, and when it learned of it.
-    last_transfer: Arc<Mutex<Option<(leadership::RaftStatus, Instant)>>>,
+    /// The last leadership transfer that this member learned of.
+    last_transfer: Arc<Mutex<Option<handover::Transfer>>>,
     /// The term in which this member was last seen to lead, and since when.
     elected: Arc<Mutex<(u64, Instant)>>,
     /// The election timeout. A member that is silent for longer counts as down.
