@@ -94,6 +94,8 @@ arguments --from "$FIRST_SEED"
 define faults/properties 'build cargo' 'The property tests, from other seeds than the fixed one'
 arguments $((FIRST_SEED + 1)) 3
 long $((FIRST_SEED + 1)) 30
+define faults/resumed-copy 'build cargo' 'A resumed copy of 600,000 keys takes at most twenty times as long as one of 60,000' \
+  cargo test --workspace --test store a_resumed_copy_of_ten_times_the_keys_takes_at_most_twenty_times_as_long -- --ignored --nocapture
 define faults/watch-limits 'build cargo' 'A million watches reach the limits of a stream and a connection' \
   cargo test --workspace --test api watches_are_limited_per_stream_and_per_connection -- --ignored
 define faults/worlds 'build cargo' 'Simulations of each topology, and of repair, noise and compression' \

@@ -1,13 +1,13 @@
 //! Measures the usage of each key prefix that has a quota, by scanning the index. It also logs when the usage
 //! crosses a quota's soft limit.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use engine::{Direction, Engine, KeyRange, Space};
 use futures_util::future::try_join_all;
-use sorted::internal::VecSet;
 use tokio::time::Instant;
 
 use super::turns::Pacer;
@@ -27,7 +27,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Counts the keys of every uncounted prefix in `usage`, and looks up its unread keys; never returns. It must
 /// run on the home shard, so that no entry is applied during a step.
 pub(crate) async fn keep_counted(engine: &Arc<Engine>, disk: &DiskReads, usage: &Usage, pacer: &Pacer) {
-    let (mut exceeded, mut checked_at) = (VecSet::new(), Instant::now());
+    let (mut exceeded, mut checked_at) = (BTreeSet::new(), Instant::now());
     loop {
         let advanced = async {
             let has_corrected = correct(engine, disk, usage).await?;
@@ -119,7 +119,7 @@ fn step(engine: &Engine, prefix: &str, from: Bytes) -> Result<(Size, Option<Byte
 
 /// Logs each prefix that has crossed a soft limit. `exceeded` has the prefixes that are already logged as
 /// exceeding one.
-fn log_soft_limits(usage: &Usage, exceeded: &mut VecSet<String>) {
+fn log_soft_limits(usage: &Usage, exceeded: &mut BTreeSet<String>) {
     let before = std::mem::take(exceeded);
     for used in usage.report() {
         let (prefix, QuotaUsage { bytes, keys, .. }) = (&used.quota.prefix, &used);

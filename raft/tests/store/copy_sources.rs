@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use engine::disk::Disk as _;
 use raft::Division;
+use raft::request::TxnOp;
+use sorted::internal::moved_entries;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::cluster::{Cluster, slot};
 use crate::harness::division::{spread, three};
 use crate::harness::logs::lines_of;
-use crate::harness::wait_while;
+use crate::harness::{put, txn, wait_while};
 use crate::sets::{start, until};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -89,6 +91,70 @@ async fn check_copy(cluster: &mut Cluster) {
     let hash =
         |id| cluster.store(id).engine().digest(revision).expect("a digest").step(usize::MAX).expect("read");
     assert_eq!(hash(COPIER), hash(LEADER));
+}
+
+/// Stops member 3 once its copy has `bytes` of values, as a restart does.
+async fn interrupt_copy(cluster: &Cluster, bytes: u64) {
+    let disk = &cluster.disks[slot(COPIER)];
+    let copied_bytes = || -> u64 {
+        let segments = disk.list().expect("names").into_iter().filter(|name| name.ends_with(".seg.copy"));
+        segments.map(|name| disk.open(&name).and_then(|file| file.len()).expect("it is listed")).sum()
+    };
+    tokio::select! {
+        biased;
+        () = async { while copied_bytes() < bytes { sleep(SECOND / 100).await } } => {}
+        () = cluster.copy_to(COPIER) => panic!("the copy has ended before {bytes} bytes"),
+    }
+}
+
+/// Interrupts a copy of `keys` small keys after two thirds, and resumes it. Returns what the resumed part took:
+/// the entries that it moved in sorted vectors, the bytes that it received, and the real time.
+#[expect(clippy::disallowed_methods, reason = "tokio's clock is paused")]
+async fn resume_copy(keys: u64) -> (usize, u64, Duration) {
+    let mut cluster = behind(&Division::default(), 0, false).await;
+    // The harness's memtable would be flushed after every transaction.
+    cluster.options.memtable_bytes_max = 4 << 20;
+    for id in [LEADER, FOLLOWER] {
+        cluster.kill(id).await;
+        cluster.open(id).await;
+    }
+    cluster.joined(LEADER).await;
+    let (value, numbers) = ("v".repeat(300), Vec::from_iter(0..keys));
+    for chunk in numbers.chunks(100) {
+        let puts = chunk.iter().map(|n| TxnOp::Put(put(&format!("k{n:08}"), &value))).collect();
+        cluster.store(LEADER).txn(txn(vec![], puts, vec![])).await.expect("written");
+    }
+    compact(&cluster).await;
+    sleep(2 * SECOND).await;
+    cluster.network.throttle(COPIER, Some(u32::try_from(50 * keys).expect("it fits")));
+    interrupt_copy(&cluster, keys * 200).await;
+    cluster.network.throttle(COPIER, None);
+    let received = || sent_bytes(&cluster, LEADER) + sent_bytes(&cluster, FOLLOWER);
+    let before = (moved_entries(), received(), std::time::Instant::now());
+    let lines = lines_of(tracing::Level::INFO, cluster.copy_to(COPIER)).await;
+    let took = (moved_entries() - before.0, received() - before.1, before.2.elapsed());
+    assert!(lines.iter().any(|line| line.contains("resuming an interrupted copy")), "{lines:#?}");
+    check_copy(&mut cluster).await;
+    took
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resumed_copy_does_linear_work() {
+    const KEYS: u64 = 20_000;
+    let (moved, bytes, _) = resume_copy(KEYS).await;
+    assert!((moved as u64) < KEYS && bytes < KEYS * 300, "{moved} entries moved, {bytes} bytes received");
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "a benchmark: scripts/tests/run faults/resumed-copy"]
+async fn a_resumed_copy_of_ten_times_the_keys_takes_at_most_twenty_times_as_long() {
+    let mut times = Vec::new();
+    for keys in [60_000, 600_000] {
+        let (moved, bytes, time) = resume_copy(keys).await;
+        println!("{keys} keys: {time:.2?}, {bytes} bytes received, {moved} entries moved");
+        times.push(time);
+    }
+    assert!(times[1] <= 20 * times[0], "{times:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 //! Restores selected keys into a running cluster, from backups or from its own history, and prints the
 //! changes. `keelson restore` does this if its flags select keys, prefixes or namespaces.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use server::backup::undo::{ApplyError, Controllers, Options, Phase, Plan, Point, Selection, Source};
@@ -8,7 +9,6 @@ use server::backup::{Catalogue, ExpiredKeys};
 use server::client::Client;
 use server::diff::{Change, Counts};
 use server::space::readable;
-use sorted::internal::VecMap;
 
 use super::table::table;
 use super::waiting::interrupted;
@@ -86,7 +86,7 @@ pub(super) async fn run(
     plan.warnings().iter().for_each(|warning| output::warn(warning));
     plan.objections().iter().for_each(|it| output::warn(&format!("the restore would be rejected: {it}")));
 
-    let mut resources = VecMap::<_, Counts>::new();
+    let mut resources = BTreeMap::<_, Counts>::new();
     // A slow reader of stdout must not hold up the renewals of the leader lease.
     let printer = output::Printer::start().map_err(|error| Failure::failed(&error))?;
     let mut each = |change: &Change| {
@@ -174,7 +174,7 @@ fn failure(error: &ApplyError, with_point: &str) -> Failure {
 }
 
 /// A table of the changes by resource; nothing if no key is a Kubernetes object.
-fn summary(resources: VecMap<Option<String>, Counts>) -> String {
+fn summary(resources: BTreeMap<Option<String>, Counts>) -> String {
     if resources.keys().all(Option::is_none) {
         return String::new();
     }

@@ -6,8 +6,9 @@
 //! quotes or separators other than commas excludes both its literal text and the prefixes that the operator
 //! probably meant.
 
+use std::collections::BTreeSet;
+
 use engine::CompressionOptions;
-use sorted::internal::VecSet;
 
 use super::given::{Given, broken_rule};
 use super::guards::{self, EXCLUSIONS};
@@ -28,7 +29,7 @@ pub(super) fn options(
 ) -> Result<CompressionOptions, ConfigError> {
     let broken = |rule: String| Err(broken_rule(given, EXCLUSIONS, format!("--{EXCLUSIONS} {rule}")));
     let words = given.iter().filter(|one| one.flag == EXCLUSIONS).flat_map(|one| one.value.split(','));
-    let mut prefixes = VecSet::new();
+    let mut prefixes = BTreeSet::new();
     for word in words.map(str::trim).filter(|word| !word.is_empty()) {
         let mut meant = meant_prefixes(word);
         if meant.contains(&"") {

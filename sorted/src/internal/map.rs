@@ -8,6 +8,7 @@ use std::{fmt, mem, ops, slice, vec};
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::edits::note_edit;
 use super::sort::DynSort as _;
 
 /// An ordered map with the methods of `BTreeMap`, and a fraction of its code.
@@ -15,6 +16,8 @@ use super::sort::DynSort as _;
 /// A lookup takes O(log n), and `collect()` and deserialization O(n log n). An insertion or removal moves all
 /// later entries. So it suits maps of members, groups, sets or settings, and maps that are built once. A map
 /// that grows with the keys, leases, watchers or requests of clients needs a `BTreeMap`.
+///
+/// With debug assertions, inserting into, removing from or extending a map of more than 4,096 entries panics.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VecMap<K, V> {
     /// Invariant: the keys are strictly ascending.
@@ -115,6 +118,7 @@ impl<K: Ord, V> VecMap<K, V> {
         match self.search(&key) {
             Ok(at) => Some(mem::replace(&mut self.entries[at].1, value)),
             Err(at) => {
+                note_edit(self.len(), at);
                 self.entries.insert(at, (key, value));
                 None
             }
@@ -127,6 +131,7 @@ impl<K: Ord, V> VecMap<K, V> {
         K: Borrow<Q>,
     {
         let Ok(at) = self.search(key) else { return None };
+        note_edit(self.len(), at);
         Some(self.entries.remove(at).1)
     }
 
@@ -183,6 +188,7 @@ impl<'a, K, V> Entry<'a, K, V> {
     pub fn or_insert_with(self, default: impl FnOnce() -> V) -> &'a mut V {
         let (Ok(at) | Err(at)) = self.place;
         if self.place.is_err() {
+            note_edit(self.entries.len(), at);
             self.entries.insert(at, (self.key, default()));
         }
         &mut self.entries[at].1
@@ -283,6 +289,7 @@ impl<K: Ord, V> FromIterator<(K, V)> for VecMap<K, V> {
 
 impl<K: Ord, V> Extend<(K, V)> for VecMap<K, V> {
     fn extend<I: IntoIterator<Item = (K, V)>>(&mut self, entries: I) {
+        note_edit(self.len(), 0);
         // The map stays empty until it is sorted again, in case the iterator panics.
         let mut all = mem::take(&mut self.entries);
         // `Vec::extend` would generate several functions for each type of iterator.

@@ -5,6 +5,7 @@ use std::{fmt, mem, slice, vec};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::edits::note_edit;
 use super::sort::DynSort as _;
 
 /// An ordered set with the methods of `BTreeSet`. Its costs and uses are those of [`VecMap`](super::VecMap).
@@ -58,6 +59,7 @@ impl<T: Ord> VecSet<T> {
     /// Adds `element`, and returns whether it is new.
     pub fn insert(&mut self, element: T) -> bool {
         let Err(at) = self.search(&element) else { return false };
+        note_edit(self.len(), at);
         self.elements.insert(at, element);
         true
     }
@@ -68,6 +70,7 @@ impl<T: Ord> VecSet<T> {
         T: Borrow<Q>,
     {
         let Ok(at) = self.search(element) else { return false };
+        note_edit(self.len(), at);
         self.elements.remove(at);
         true
     }
@@ -115,6 +118,7 @@ impl<T: Ord> FromIterator<T> for VecSet<T> {
 
 impl<T: Ord> Extend<T> for VecSet<T> {
     fn extend<I: IntoIterator<Item = T>>(&mut self, elements: I) {
+        note_edit(self.len(), 0);
         // As in `VecMap::extend`.
         let mut all = mem::take(&mut self.elements);
         for element in elements {

@@ -122,3 +122,24 @@ fn json_keys_are_ordered_as_numbers() {
     let map: VecMap<u64, bool> = serde_json::from_str(r#"{"10": true, "9": false}"#).unwrap();
     assert_eq!(map, VecMap::from([(9, false), (10, true)]));
 }
+
+#[test]
+#[cfg(debug_assertions)]
+fn edits_are_counted_and_only_a_small_collection_may_be_edited() {
+    use super::edits::{EDITED_LEN_MAX, moved_entries};
+    let edits: [fn(usize); 7] = [
+        |len| _ = VecMap::from_iter((1..=len).zip(0..)).insert(0, 0),
+        |len| _ = VecMap::from_iter((1..=len).zip(0..)).entry(0).or_insert(0),
+        |len| _ = VecMap::from_iter((1..=len).zip(0..)).remove(&1),
+        |len| VecMap::from_iter((1..=len).zip(0..)).extend([(0, 0)]),
+        |len| _ = VecSet::from_iter(1..=len).insert(0),
+        |len| _ = VecSet::from_iter(1..=len).remove(&1),
+        |len| VecSet::from_iter(1..=len).extend([0]),
+    ];
+    for (number, edit) in edits.into_iter().enumerate() {
+        let before = moved_entries();
+        edit(EDITED_LEN_MAX);
+        assert_eq!(moved_entries() - before, EDITED_LEN_MAX, "edit {number}");
+        assert!(std::panic::catch_unwind(|| edit(EDITED_LEN_MAX + 1)).is_err(), "edit {number}");
+    }
+}

@@ -1,10 +1,11 @@
 //! Tracks the corrupt files that await repair, and defines the reasons for rebuilding a member's whole store.
 
+use std::collections::BTreeMap;
+
 use engine::check::Damage;
 use engine::log::GroupId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use sorted::internal::VecMap;
 use tokio::sync::Notify;
 
 use super::groups::Position;
@@ -70,10 +71,10 @@ impl Replacement {
 #[derive(Debug, Default)]
 pub struct CorruptFiles {
     /// The first corruption reported for each file, by file name.
-    files: Mutex<VecMap<String, Damage>>,
+    files: Mutex<BTreeMap<String, Damage>>,
     added: Notify,
     /// The compaction revision at the last call of [`CorruptFiles::mark_dispensable`] for each file.
-    marked_at: Mutex<VecMap<String, i64>>,
+    marked_at: Mutex<BTreeMap<String, i64>>,
     dispensable: Notify,
 }
 

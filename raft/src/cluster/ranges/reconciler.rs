@@ -5,10 +5,10 @@
 //! the newest plan still has it. Once a plan is carried out the next is made at once, so a large range is
 //! halved again and again without a pause.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sorted::internal::VecMap;
 use tokio::time::Instant;
 use workqueue::{Limits, Queue};
 
@@ -33,7 +33,7 @@ const RETRIES: Limits = Limits {
 };
 
 /// The steps of the newest plan that are still to be taken, with their reasons.
-type Wanted = VecMap<Step, String>;
+type Wanted = BTreeMap<Step, String>;
 
 impl RangeManager {
     /// Runs on the home shard, and never returns. With one group, it only waits until there is a second

@@ -5,10 +5,12 @@
 //! instead if there is proof that it was once durable. The proof may be in a later frame header, the next
 //! segment, the manifest's checkpoint, or the file `LOG-END`. These are the rules of release c6e6d92.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use engine::disk::Disk;
 use engine::{Error, Result};
-use sorted::internal::{DynSort as _, VecMap};
+use sorted::internal::DynSort as _;
 
 use super::fields::{Extent, Fields, OldFile, corrupt};
 use super::manifest::Manifest;
@@ -23,7 +25,7 @@ const KIND_TRUNCATE: u8 = 4;
 #[derive(Debug)]
 pub(super) struct Log {
     /// The log's segments, by uid.
-    segments: VecMap<u32, Segment>,
+    segments: BTreeMap<u32, Segment>,
     /// The entries after the last flush, in order, with their segment's uid.
     pub(super) tail: Vec<(u32, Record)>,
 }
@@ -114,14 +116,14 @@ fn survey(
     disk: &dyn Disk,
     checkpoint: &Checkpoint,
     known: &LogEnd,
-) -> Result<(VecMap<u32, Segment>, Option<Segment>)> {
+) -> Result<(BTreeMap<u32, Segment>, Option<Segment>)> {
     for &(slot, len) in &known.files {
         let file = OldFile::open(disk, &file_name(slot))?;
         if file.len < len {
             return Err(file.corrupt(file.len, "file is truncated"));
         }
     }
-    let mut live = VecMap::new();
+    let mut live = BTreeMap::new();
     for listed in &checkpoint.segments {
         let file = OldFile::open(disk, &file_name(listed.slot))?;
         let is_listed =

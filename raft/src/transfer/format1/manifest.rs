@@ -1,10 +1,11 @@
 //! Reads `CURRENT` and the manifest of format 1, which hold the live tables and segments, and the state at
 //! the last flush.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use engine::Result;
 use engine::disk::Disk;
-use sorted::internal::VecMap;
 
 use super::fields::{Fields, OldFile};
 
@@ -22,7 +23,7 @@ pub(super) struct Manifest {
     pub(super) name: String,
     /// Each table's length and trailer checksum, by uid. The reader sorts by revision, so the order of tables
     /// is not kept.
-    pub(super) tables: VecMap<u64, (u64, u32)>,
+    pub(super) tables: BTreeMap<u64, (u64, u32)>,
     /// The highest compaction revision that a table was written with.
     pub(super) compacted: i64,
     /// The log's checkpoint.

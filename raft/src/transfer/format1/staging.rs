@@ -12,12 +12,13 @@
 //! INVARIANT: before step 1 is durable the old store is intact, and staged files are worthless. After it,
 //! steps 2 and 3 can be repeated.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use engine::disk::{Disk, File};
 use serde::{Deserialize, Serialize};
-use sorted::internal::{DynSort as _, VecMap};
+use sorted::internal::DynSort as _;
 
 use crate::local::{STAGED_SUFFIX, identity, sealed_json};
 use crate::types::{Error, Result};
@@ -81,7 +82,7 @@ impl Disk for Staged {
 struct Switch {
     format: u32,
     /// Length of each file of the new store, by its final name.
-    staged: VecMap<String, u64>,
+    staged: BTreeMap<String, u64>,
 }
 
 /// Removes all staged files. Must not be called after [`commit`].
@@ -94,7 +95,7 @@ pub(super) fn discard(new: &Staged) -> Result<()> {
 
 /// Durably commits to the switch to the staged store.
 pub(super) fn commit(new: &Staged) -> Result<()> {
-    let mut switch = Switch { format: 1, staged: VecMap::new() };
+    let mut switch = Switch { format: 1, staged: BTreeMap::new() };
     for name in new.list().map_err(failed(DIRECTORY))? {
         let len = new.open(&name).and_then(|file| file.sync().and_then(|()| file.len()));
         let len = len.map_err(failed(&staged(&name)))?;

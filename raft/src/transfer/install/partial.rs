@@ -6,9 +6,10 @@
 //!
 //! INVARIANT: a resumed copy ends with exactly the rows that its last base has listed.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use engine::{Engine, KeyRange, Opened, Space};
-use sorted::internal::VecMap;
 
 use super::{IndexRow, Location, rows};
 use crate::types::HOME;
@@ -41,7 +42,7 @@ pub(super) fn without_copied(
     range: &KeyRange,
 ) -> engine::Result<Option<Vec<IndexRow>>> {
     let copied = engine.history(Space::Kv, range, 0, engine.revision())?;
-    let mut copied: VecMap<_, _> =
+    let mut copied: BTreeMap<_, _> =
         copied.into_iter().map(|meta| (meta.key.clone(), rows::split(meta))).collect();
     let content = |location: Location| (location.len, location.crc);
     listed.retain(|it| {

@@ -37,11 +37,12 @@ mod stored;
 mod tests;
 mod writers;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use serde::Deserialize;
-use sorted::internal::{DynSort as _, VecSet};
+use sorted::internal::DynSort as _;
 
 use permissions::{Epoch, Reach};
 use sessions::{Session, Sessions, Stamp};
@@ -95,7 +96,7 @@ struct User {
     password: Option<Bytes>,
     /// The roles that the user held at `granted_at`. Some may have been deleted since.
     #[serde(rename = "roles")]
-    granted: VecSet<String>,
+    granted: BTreeSet<String>,
     /// The auth revision at which `granted` was last updated.
     #[serde(skip)]
     granted_at: u64,

@@ -1,9 +1,10 @@
 //! Serializes and compares the authentication state ([`Auth`]), leaving out its caches, grants of deleted
 //! roles and ended sessions.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
-use sorted::internal::VecMap;
 
 use super::{Auth, Session};
 use crate::types::auth::{Permission, SessionId};
@@ -14,9 +15,9 @@ struct Stored<'a> {
     enabled: bool,
     revision: u64,
     off_at: u64,
-    users: VecMap<&'a String, StoredUser<'a>>,
-    roles: VecMap<&'a String, &'a Vec<Permission>>,
-    sessions: VecMap<&'a SessionId, &'a Session>,
+    users: BTreeMap<&'a String, StoredUser<'a>>,
+    roles: BTreeMap<&'a String, &'a Vec<Permission>>,
+    sessions: BTreeMap<&'a SessionId, &'a Session>,
 }
 
 #[derive(PartialEq, Serialize)]

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use engine::KeyRange;
 use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
-use sorted::internal::VecSet;
 
 use crate::state::order::Order;
 use crate::types::{Lock, TxnId};
@@ -90,7 +89,7 @@ impl Locks {
     }
 
     /// The group and the transaction of every held key lock.
-    pub fn held(&self) -> VecSet<(GroupId, TxnId)> {
+    pub fn held(&self) -> BTreeSet<(GroupId, TxnId)> {
         self.standing.iter().map(|(group, lock)| (*group, lock.txn)).collect()
     }
 

@@ -32,7 +32,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::KeyRange;
 use engine::log::GroupId;
-use sorted::internal::{VecMap, VecSet};
+use sorted::internal::VecMap;
 
 use crate::types::ranges::{RangeAction, RangePolicy};
 use crate::types::{HOME, pinned_to, required_boundaries};
@@ -121,7 +121,7 @@ pub(super) struct Plan {
     /// The reasons why actions were skipped.
     pub(super) notes: Vec<String>,
     /// The conditions that hold now.
-    pub(super) conditions: VecSet<Condition>,
+    pub(super) conditions: BTreeSet<Condition>,
 }
 
 #[derive(Debug)]

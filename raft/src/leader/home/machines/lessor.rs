@@ -21,7 +21,6 @@ use std::time::Duration;
 use engine::log::GroupId;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use sorted::internal::VecMap;
 use tokio::time::Instant;
 
 use crate::replica::LEASE_TIME_EVERY;
@@ -46,7 +45,7 @@ pub(crate) struct Lessor {
     expiry: Expiry,
     ttl_seconds_min: i64,
     random: SmallRng,
-    queues: VecMap<Needed, Queue>,
+    queues: BTreeMap<Needed, Queue>,
     running: BTreeMap<i64, Needed>,
     silent: BTreeSet<GroupId>,
 }

@@ -7,7 +7,7 @@
 //! * The replay applies no compaction to the engine. Another replica set's survivor may end at an earlier
 //!   revision, which must stay readable here.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -26,7 +26,7 @@ use crate::transfer::loader::{append_entries, append_records, apply_effects, bod
 use crate::types::{Error, HOME, Result};
 
 /// The last raft index of each term in a log.
-pub(super) type Terms = VecMap<u64, u64>;
+pub(super) type Terms = BTreeMap<u64, u64>;
 
 /// A stopped member's store, and how far its log has been replayed.
 pub(super) struct Survivor {
