@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::cluster::{Cluster, slot};
 use crate::harness::division::{spread, three};
-use crate::harness::logs::lines_of;
+use crate::harness::logs::{lines_of, warnings_of};
 use crate::harness::{put, txn, wait_while};
 use crate::sets::{start, until};
 
@@ -104,6 +104,24 @@ async fn interrupt_copy(cluster: &Cluster, bytes: u64) {
         biased;
         () = async { while copied_bytes() < bytes { sleep(SECOND / 100).await } } => {}
         () = cluster.copy_to(COPIER) => panic!("the copy has ended before {bytes} bytes"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_during_a_copy_is_no_repeated_rebuild() {
+    for division in [Division::default(), three()] {
+        let mut cluster = behind(&division, 300, true).await;
+        cluster.network.throttle(COPIER, Some(400_000));
+        let warnings = warnings_of(async {
+            for values in [60, 120, 180] {
+                interrupt_copy(&cluster, values * VALUE_BYTES).await;
+            }
+            cluster.copy_to(COPIER).await;
+        })
+        .await;
+        assert!(!warnings.iter().any(|line| line.contains("cannot keep up")), "{warnings:?}");
+        assert_eq!([LEADER, FOLLOWER].map(|id| cluster.store(id).repeated_rebuilds()[&COPIER]), [0, 0]);
+        check_copy(&mut cluster).await;
     }
 }
 

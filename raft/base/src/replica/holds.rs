@@ -90,11 +90,13 @@ impl Holds {
             self.consent.lock().take_if(|(holder, _)| *holder == member);
             return true;
         }
-        self.rebuilds.note_copy(member, held.behind.is_empty());
         if let Some(before) = before {
             held.is_revoked = before.is_revoked && before.behind == held.behind;
             held.image = before.image.filter(|_| keeps_image);
         }
+        // A peer that has the whole snapshot needs only the log after it.
+        let is_start = held.behind.is_empty();
+        self.rebuilds.note_copy(member, is_start, held.is_revoked || !is_start && !keeps_image);
         !holds.entry(member).or_insert(held).is_revoked
     }
 

@@ -1,7 +1,8 @@
 //! Paces the rebuilds of a peer that cannot keep up with the writes.
 //!
-//! A peer that falls behind the log again soon after a copy, or during one, makes a REPEATED rebuild. It first
-//! pauses for as long as its last copy took, and twice as long with each further repetition.
+//! A peer makes a REPEATED rebuild if it falls behind the log again soon after a complete copy, or if the writes
+//! outrun its copy. It first pauses for as long as its last copy took, and twice as long with each further
+//! repetition. A copy that was only interrupted, as by a restart, continues at once.
 //!
 //! The peers keep this record, not the member itself: it restarts between two rebuilds, and exports no metrics
 //! during one.
@@ -27,6 +28,8 @@ pub struct Rebuilds(Mutex<VecMap<u64, Record>>);
 struct Record {
     /// The first and the last request of the newest copy; `None` once a pause has followed it.
     copy: Option<(Instant, Instant)>,
+    /// Whether that copy is complete, or its hold was revoked.
+    has_ended: bool,
     /// Number of consecutive repeated rebuilds.
     streak: u32,
     /// Number of all repeated rebuilds.
@@ -35,19 +38,20 @@ struct Record {
 }
 
 impl Rebuilds {
-    /// Records a request of a copy by `member`.
-    pub(super) fn note_copy(&self, member: u64, is_start: bool) {
+    /// Records a request of a copy by `member`, and whether that copy `has_ended`.
+    pub(super) fn note_copy(&self, member: u64, is_start: bool, has_ended: bool) {
         let (mut all, now) = (self.0.lock(), Instant::now());
         let record = all.entry(member).or_default();
         let began = record.copy.filter(|_| !is_start).map_or(now, |(began, _)| began);
         (record.copy, record.paused_until) = (Some((began, now)), None);
+        record.has_ended = has_ended;
     }
 
     /// How much longer `member`, which has fallen behind the log, should wait before it copies the store.
     pub fn pause_of(&self, member: u64) -> Duration {
         let (mut all, now) = (self.0.lock(), Instant::now());
         let Some(record) = all.get_mut(&member) else { return Duration::ZERO };
-        match record.copy.take() {
+        match record.copy.take_if(|_| record.has_ended) {
             Some((began, ended)) if now - ended < REPEAT_WINDOW => {
                 let first = (ended - began).max(PAUSE_MIN);
                 let pause = first.saturating_mul(2u32.saturating_pow(record.streak)).min(PAUSE_MAX);
@@ -90,9 +94,10 @@ mod tests {
             (20, 3600, 0, "it has kept up for an hour"),
             (20, 5, 20, "a new streak"),
         ] {
-            rebuilds.note_copy(1, true);
+            rebuilds.note_copy(1, true, false);
+            assert_eq!(rebuilds.pause_of(1), Duration::ZERO, "{why}: a restart during the copy");
             advance(seconds(copies)).await;
-            rebuilds.note_copy(1, false);
+            rebuilds.note_copy(1, false, true);
             advance(seconds(runs)).await;
             assert_eq!(rebuilds.pause_of(1), seconds(want), "{why}");
             advance(seconds(1)).await;
