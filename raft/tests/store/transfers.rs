@@ -85,7 +85,8 @@ async fn a_transfer_succeeds_despite_slow_syncs() {
     for (slow, is_stop) in [(&[3][..], false), (&[1, 2, 3], false), (&[2, 3], true), (&[1, 2, 3], true)] {
         for phase in 0..6 {
             let cluster = division::settled().await;
-            slow.iter().for_each(|id| _ = cluster.server(*id).sync_time.send_replace(ELECTION * 3 / 10));
+            let sync_time = ELECTION * 3 / 10 + ELECTION / 25 * phase;
+            slow.iter().for_each(|id| _ = cluster.server(*id).sync_time.send_replace(sync_time));
             let (store, why) = (cluster.store(1), format!("slow: {slow:?}, stop: {is_stop}, phase {phase}"));
             let (term, delay) = (store.raft_term(), ELECTION + ELECTION / 19 * phase);
             if is_stop {

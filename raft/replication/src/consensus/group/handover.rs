@@ -86,12 +86,14 @@ impl Group {
         self.recent_transfer().map(|transfer| transfer.before)
     }
 
-    /// Whether the target of a transfer may still be syncing its vote, which precedes its vote requests. No
-    /// other candidate gets a pre-vote meanwhile, since a faster disk would win. If the leader has failed to
-    /// send its last entries, as with a stalled disk, the target cannot campaign and is not waited for.
+    /// Whether the target of a transfer may still be syncing its vote, which it does before its vote requests
+    /// and again before its first append. No other candidate gets a pre-vote meanwhile, since a faster disk
+    /// would win. If the leader has failed to send its last entries, as with a stalled disk, the target cannot
+    /// campaign and is not waited for.
     pub(super) fn awaits_successor(&self) -> bool {
         self.recent_transfer().is_some_and(|Transfer { before, last_log, .. }| {
-            before.term == self.known_term() && last_log <= self.data.borrow_watched().last_log
+            self.newest_leader().is_none_or(|leader| leader == before.leader)
+                && last_log <= self.data.borrow_watched().last_log
         })
     }
 
