@@ -171,3 +171,19 @@ async fn a_location_accepts_the_restore_of_its_grown_cluster_but_no_copy_on_othe
         assert!(error.contains("specify another location"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn an_undo_does_not_bring_back_what_a_restore_has_rolled_back() {
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
+    let good = hosts.put(0, "app/good", "1").await;
+    hosts.put(0, "app/bad", "1").await;
+    run(&hosts, "backup --to backups").unwrap();
+    lose(&mut hosts, 0..1);
+    create(&hosts, 0, 1, &format!("restore --from=backups --at={good}"));
+    hosts.start(0, 1, "");
+    let delete = pb::DeleteRangeRequest { key: "app/good".into(), ..Default::default() };
+    KvClient::new(hosts.connect(0).await).delete_range(delete).await.unwrap();
+    run(&hosts, "backup --to backups").unwrap();
+    run(&hosts, "restore --from backups --prefix app/ --before-delete").unwrap();
+    assert_eq!([hosts.get(0, "app/good").await, hosts.get(0, "app/bad").await], [Some("1".to_owned()), None]);
+}

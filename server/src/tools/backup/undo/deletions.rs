@@ -9,6 +9,7 @@
 //!
 //! INVARIANTS
 //! * Only a key's last deletion counts.
+//! * The window stays within one history. A key that a restore has rolled back was not deleted.
 //! * A deletion counts even if its key exists again. So a repeated undo does not reach further back.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +71,8 @@ struct Search<'a> {
     range: KeyRange,
     /// `None` until the last deletion is found.
     start: Option<Start>,
+    /// The replaced history that has the last deletion; `None` for the current one.
+    history: Option<usize>,
     /// The keys whose last deletion has been seen.
     seen: BTreeSet<Bytes>,
     /// The keys to restore, each with a view of its last value and the age of that view's span.
@@ -198,12 +201,17 @@ impl<'a> Undo<'a, '_> {
         if span.backup.is_some() || is_key {
             deletions.extend(span.deleted_later(&search.range, self.now).await?);
         }
+        let history = span.backup.filter(|it| it.standing.is_abandoned).map(|it| it.standing.history);
+        if search.start.is_none() {
+            search.history = history;
+        }
+        let is_other_history = matches!(search.start, Some(Start::Time(_))) && history != search.history;
         let (mut wanted, mut unseen, mut is_outdated) = (Vec::new(), Vec::new(), false);
         for deletion in deletions.into_iter().rev().filter(|it| is_key || selection.contains(&it.key)) {
             if let Some(last) = search.pending.remove(&deletion.key) {
                 is_outdated |= deletion.revision <= end && deletion.revision != last;
                 wanted.push(deletion);
-            } else if search.seen.insert(deletion.key.clone()) {
+            } else if !is_other_history && search.seen.insert(deletion.key.clone()) {
                 unseen.push(deletion);
             }
         }
@@ -243,7 +251,9 @@ impl<'a> Undo<'a, '_> {
         let is_past_start = match search.start {
             None => false,
             Some(Start::After { age, .. }) => span.age >= age,
-            Some(Start::Time(start_ms)) => !search.earlier.is_empty() || span.end_ms() < start_ms,
+            Some(Start::Time(start_ms)) => {
+                is_other_history || !search.earlier.is_empty() || span.end_ms() < start_ms
+            }
         };
         search.is_done = is_past_start && search.pending.is_empty();
         search.unsearched_revision = if span.oldest > 1 { span.oldest } else { 0 };
@@ -279,6 +289,7 @@ impl<'a> Search<'a> {
         Search {
             range,
             start,
+            history: None,
             seen: BTreeSet::new(),
             found: BTreeMap::new(),
             pending: BTreeMap::new(),
