@@ -42,8 +42,8 @@ pub enum SalvageError {
     WithinSource(PathBuf),
     /// The lost data may have enabled authentication.
     #[error(
-        "the users and roles in {0} are incomplete, so the new cluster would serve without authentication, which may have been \
-         enabled. Restore a backup, or pass --allow-no-auth, and keep clients away until you have checked the users and roles"
+        "the new cluster would serve without authentication, which the data lost from {0} may have enabled. If the old cluster \
+         had none, pass --allow-no-auth. Otherwise restore a backup, or pass it and keep clients away until you have enabled it again"
     )]
     AuthLost(PathBuf),
     /// The member's flags or the new directory were rejected.

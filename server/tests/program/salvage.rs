@@ -133,7 +133,7 @@ impl Store {
         self.files.iter().for_each(|(name, bytes)| fs::write(old.path().join(name), bytes).expect("written"));
         let client = port();
         let target = member(new.path(), client, port());
-        let (code, text) = salvage(old.path(), &target, &[flags, &["--json"]].concat());
+        let (code, text) = salvage(old.path(), &target, &[flags, &["--json", "--allow-no-auth"]].concat());
         let report: Value = serde_json::from_str(&text).expect(&text);
         assert_eq!(code, Some(if report["complete"] == true { 0 } else { 3 }));
         assert!(files(old.path()) == self.files, "the source has changed");
@@ -208,7 +208,7 @@ async fn losses_of_flushed_data_are_listed() {
     assert_eq!(report["lost_index"][0]["keys"], json!({"start": "", "end": null}));
     assert!(served.keys().eq(["plain-tail", "z"]));
 
-    let (report, served) = store.without("MANIFEST").salvage(&["--allow-no-auth"]).await;
+    let (report, served) = store.without("MANIFEST").salvage(&[]).await;
     // A flush without keys leaves no table, so its entries count as lost, and later keys are renumbered.
     assert!(served.iter().map(|(key, it)| (key, &it.0)).eq(store.keys.iter().map(|(key, it)| (key, &it.0))));
     assert!(served == store.keys || report["lost_entries"] != json!([]));
@@ -276,6 +276,13 @@ async fn authentication_is_kept_unless_its_loss_is_allowed() {
         let ended = salvage(&old, &target(name), flags);
         assert!(ended.0 == Some(code) && ended.1.contains(want), "{want}: {ended:?}");
     }
+    // The log ends before the first user.
+    for (name, bytes) in files(&old).iter().filter(|(name, _)| name.ends_with(".seg")) {
+        let end = memchr::memmem::find(bytes, b"root").unwrap_or(bytes.len());
+        fs::write(old.join(name), &bytes[..end]).expect("written");
+    }
+    let (code, text) = salvage(&old, &target("truncated"), &[]);
+    assert!(code == Some(1) && text.contains("--allow-no-auth"), "{text}");
     let running = Running::ready(keelson(&target("new")).args(FLAGS));
     assert_eq!(keys(client).await.expect_err("anonymous").message(), "etcdserver: user name is empty");
     drop(running);

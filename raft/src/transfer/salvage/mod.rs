@@ -133,10 +133,7 @@ impl Salvage {
     /// Whether the new store would serve without authentication, although the lost data may have enabled it.
     #[must_use]
     pub fn may_lose_auth(&self) -> bool {
-        let (accounts, report) = (self.0.home.auth.accounts(), &self.0.report);
-        // Authentication cannot be enabled without that user.
-        let has_root = accounts.users.iter().any(|user| user.name == "root");
-        !accounts.enabled && (report.is_state_lost || report.is_state_incomplete && has_root)
+        self.0.report.is_state_incomplete && !self.0.home.auth.is_enabled()
     }
 
     /// Writes a new store without history into an empty directory. `set_quota_bytes` is as in

@@ -48,7 +48,7 @@ struct Flags {
     /// Print the report as JSON
     #[arg(long)]
     json: bool,
-    /// Write the directory even if the users and roles are incomplete, and authentication ends up disabled
+    /// Accept a cluster without authentication, although the lost data may have enabled it
     #[arg(long)]
     allow_no_auth: bool,
     #[command(flatten)]
@@ -71,6 +71,10 @@ pub(super) fn run(words: &[OsString]) -> Result<ExitCode, Failure> {
     let salvaged = server::salvage::run(&from, &settings, options, &mut written);
     drop(progress);
     let salvaged = salvaged.map_err(|error| Failure::failed(&error))?;
-    let text = if json { report::json(&salvaged) } else { report::text(&salvaged, &settings.data_dir) };
+    let text = if json {
+        report::json(&salvaged)
+    } else {
+        report::text(&salvaged, &settings.data_dir) + super::bump::announcement(options.bump)
+    };
     Ok(output::finish(&text, if salvaged.is_complete() { ExitCode::SUCCESS } else { INCOMPLETE.into() }))
 }
