@@ -216,9 +216,10 @@ pub enum Error {
 
     // Never sent to another member. Nothing was done; another member may serve the request.
     /// This member has restarted, and its log ends with changes that it may have served, but does not know to be committed.
+    /// Or it was restored, and its revision has not been raised yet.
     #[error(
-        "member restarted and cannot tell whether the end of its log was committed; it serves once a majority of members is up \
-         (if the majority is lost for good, stop it and use `keelson recover`)"
+        "member restarted and cannot tell whether the end of its log was committed, or was restored and has had no leader yet; it \
+         serves once it reaches a majority of members (if a running cluster has lost that for good, stop it and use `keelson recover`)"
     )]
     Unconfirmed,
     /// This member does not replicate until its disk has free space; the other members continue.
