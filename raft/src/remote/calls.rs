@@ -116,7 +116,9 @@ impl Remote {
             attempt.slow_from = None;
             match decode::<(Result<At<Response>>, u64, Option<u64>)>(response) {
                 Ok((Err(Error::NoLeader), _, leader)) => {
-                    attempt.replace(leader.unwrap_or(next));
+                    // `choose` would skip an unreachable member, and may arrive at this one again.
+                    let is_reachable = |leader: &u64| link_to(*leader).connected_since().is_some();
+                    attempt.replace(leader.filter(is_reachable).unwrap_or(next));
                     if leader == Some(member) {
                         break;
                     }
