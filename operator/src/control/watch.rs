@@ -201,6 +201,7 @@ mod tests {
 
     use kube::client::Body;
     use serde_json::{Value, json};
+    use tokio::sync::Notify;
 
     use super::*;
     use crate::cluster::Node;
@@ -220,15 +221,19 @@ mod tests {
         json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": code, "reason": "R", "message": "m" })
     }
 
-    /// Follows a server with these responses; `None`, and any request after them, hangs. Returns the requests
-    /// and the nodes.
+    /// Follows a server with these responses, of which `None` hangs, until the first request after them. Returns
+    /// the requests and the nodes.
     async fn follow_script(responses: Vec<Option<(u16, Value)>>) -> (String, String) {
         let script = Arc::new(Mutex::new((VecDeque::from(responses), Vec::new())));
-        let shared = Arc::clone(&script);
+        let ended = Arc::new(Notify::new());
+        let (shared, end) = (Arc::clone(&script), Arc::clone(&ended));
         let service = tower::service_fn(move |request: http::Request<Body>| {
             let (responses, requests) = &mut *shared.lock().expect("no panic");
             let is_watch = request.uri().query().is_some_and(|query| query.contains("watch=true"));
             requests.push(if is_watch { "watch" } else { "list" });
+            if responses.is_empty() {
+                end.notify_one();
+            }
             let response = responses.pop_front().flatten();
             async move {
                 let Some((code, body)) = response else { return std::future::pending().await };
@@ -237,9 +242,10 @@ mod tests {
             }
         });
         let (client, store) = (Client::new(service, "default"), Store::default());
-        let follow = follow::<Node>(&client, &store, drop, |_| {});
-        // Longer than a list may hang, and shorter than a watch may.
-        timeout(Duration::from_secs(25), follow).await.expect_err("it never ends");
+        tokio::select! {
+            () = follow::<Node>(&client, &store, drop, |_| {}) => panic!("it never ends"),
+            ended = timeout(Duration::from_secs(25), ended.notified()) => ended.expect("every response is requested"),
+        }
         let names: Vec<String> = store.cached().nodes.iter().map(|node| node.name.clone()).collect();
         (script.lock().expect("no panic").1.join(" "), names.join(" "))
     }
