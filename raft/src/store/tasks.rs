@@ -122,6 +122,14 @@ pub(super) fn start_cluster_tasks(parts: &Parts) {
         .await
     });
     spawn_until_stopped(parts, OutageMonitor::new(parts.router.to_groups()).run());
+    let sources = parts.watch_sources.clone();
+    spawn_until_stopped::<()>(parts, async move {
+        loop {
+            // So that a quiet watch ends with its permission too.
+            sources.applied.auth().until_changed().await;
+            sources.hubs.wake_streams();
+        }
+    });
     let version = parts.version_raiser.clone();
     spawn_until_stopped(parts, async move { version.run().await });
     let activity = parts.peer_service.activity.clone();

@@ -52,6 +52,14 @@ impl Hubs {
         self.0.lock().push(Arc::downgrade(hub));
     }
 
+    /// Wakes all streams.
+    pub(crate) fn wake_streams(&self) {
+        let hubs: Vec<Arc<Hub>> = self.0.lock().iter().filter_map(Weak::upgrade).collect();
+        for hub in hubs {
+            hub.lock().streams.values().for_each(|state| state.changed.notify_one());
+        }
+    }
+
     /// The number of events that are queued for all streams.
     pub(crate) fn queued_events(&self) -> u64 {
         let hubs: Vec<Arc<Hub>> = self.0.lock().iter().filter_map(Weak::upgrade).collect();

@@ -13,7 +13,7 @@
 //! * `lagging`: the index of a stream's lagging watchers by cursor.
 //! * `lag`: which watchers are furthest behind.
 //! * `quota`: how many watches a stream and a connection may have.
-//! * `stream`: its requests and answers: ids, answers in order, catching up, progress.
+//! * `stream`: its requests and answers: ids, answers in order, catching up, progress, permissions.
 //! * `merged`: takes the place of `local` once the cluster has several replica sets.
 //!
 //! A watcher is a cursor: the next revision it must see. While it keeps up it is *live*, and the hub queues

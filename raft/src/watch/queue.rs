@@ -388,7 +388,7 @@ impl StreamState {
         let end = self.queue.iter().position(ends);
         let cancellation = end.and_then(|end| self.queue.remove(end));
         let mut place = 0;
-        self.queue.retain(|queued| {
+        self.retain(|queued| {
             let is_before = end.is_none_or(|end| place < end);
             place += 1;
             let of = match queued {
@@ -400,9 +400,13 @@ impl StreamState {
         if let Some(cancellation) = cancellation {
             self.queue.push_front(cancellation);
         }
-        let bytes = |queued: &Queued| if let Queued::Changes(changes) = queued { changes.bytes } else { 0 };
-        self.queued_bytes = self.queue.iter().map(bytes).sum();
         end.is_none()
+    }
+
+    /// Drops the queued items that `keep` rejects.
+    pub(super) fn retain(&mut self, keep: impl FnMut(&Queued) -> bool) {
+        self.queue.retain(keep);
+        self.queued_bytes = self.changes().map(|changes| changes.bytes).sum();
     }
 
     /// The queued changes, in order.

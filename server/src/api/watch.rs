@@ -310,7 +310,7 @@ impl Session {
                 }
             };
             tokio::select! {
-                answer = self.watch.next() => return answer.map_err(|error| status(&error)),
+                answer = self.watch.next() => return answer.map_err(|error| ending(&error)),
                 request = request => match request {
                     Ok(Some(request)) => self.take(request),
                     Ok(None) => self.requests = None,
@@ -339,13 +339,26 @@ impl Session {
         }
     }
 
-    /// The reason why the client may not watch these keys, if any. Permission is checked only when a watch is
-    /// created.
+    /// The reason why the client may not watch these keys, if any. The store checks again whenever permissions
+    /// change, but ignores the expiry of a token.
     fn refusal(&self, request: &WatchCreateRequest) -> Option<&'static str> {
         let store = self.context.asked_with(&self.credentials, self.client);
         // An empty key means the smallest key.
         let key = if request.key.is_empty() { &[0][..] } else { &request.key };
         store.check_read(key, &request.range_end).err().map(|error| refusal_text(&error))
+    }
+}
+
+/// The status that ends a stream after an error of the store. If its credentials have ended, the code makes
+/// etcd's clients log in again, and resume the watches that they may still have.
+fn ending(error: &raft::Error) -> Status {
+    match error {
+        raft::Error::InvalidToken | raft::Error::AuthRevisionOld | raft::Error::UserEmpty => {
+            Status::unavailable(
+                "keelson: the credentials of this watch stream are no longer valid; log in again",
+            )
+        }
+        _ => status(error),
     }
 }
 

@@ -598,33 +598,68 @@ fn a_backup_has_the_users() {
     );
 }
 
+/// Opens a stream with a watch for each of `keys`, whose IDs count from 0.
+async fn watching(
+    connection: &Connection,
+    user: Option<&str>,
+    keys: &[&'static str],
+) -> tonic::Streaming<pb::WatchResponse> {
+    let creates: Vec<_> = keys.iter().map(|key| watch(key, "")).collect();
+    let mut request = Request::new(tokio_stream::iter(creates));
+    if let Some(user) = user {
+        request.metadata_mut().insert("token", log_in(connection, user).await.parse().expect("text"));
+    }
+    let responses = soon(WatchClient::new(connection.clone()).watch(request)).await;
+    let mut responses = responses.expect("opened").into_inner();
+    for _ in keys {
+        assert!(!soon(responses.message()).await.expect("no error").expect("created").canceled);
+    }
+    responses
+}
+
+async fn as_root(connection: &Connection, path: &'static str, message: impl Message) {
+    let token = log_in(connection, "root").await;
+    call(connection, Some(&token), path, message.encode_to_vec()).await.expect(path);
+}
+
 #[test]
-fn an_open_watch_outlives_its_permission_and_a_new_one_is_rejected() {
+fn a_watch_ends_with_its_permission_but_not_with_its_token() {
+    static NOW: AtomicU64 = AtomicU64::new(1_000_000);
     with_auth(
-        || 1_000_000,
+        || NOW.load(Ordering::SeqCst),
         async |running| {
             let connection = Connection::new(running.client).await;
+            let mut anonymous = watching(&connection, None, &["own/a"]).await;
             introduce(&connection).await;
-            let mut request = Request::new(tokio_stream::once(watch("own/a", "")));
-            request
-                .metadata_mut()
-                .insert("token", log_in(&connection, "reader").await.parse().expect("text"));
-            let mut responses =
-                soon(WatchClient::new(connection.clone()).watch(request)).await.expect("opened").into_inner();
-            assert!(!soon(responses.message()).await.expect("no error").expect("created").canceled);
+            let mut owner = watching(&connection, Some("owner"), &["own/a", "own/z"]).await;
+            let mut reader = watching(&connection, Some("reader"), &["own/a"]).await;
+            NOW.fetch_add(2 * TTL.as_millis() as u64, Ordering::SeqCst);
 
-            let revoke =
-                pb::AuthUserRevokeRoleRequest { name: "reader".to_owned(), role: "reader".to_owned() };
-            for (path, message) in [
-                ("/etcdserverpb.Auth/UserRevokeRole", revoke.encode_to_vec()),
-                ("/etcdserverpb.KV/Put", put_request("own/a", "").encode_to_vec()),
-            ] {
-                call(&connection, Some(&log_in(&connection, "root").await), path, message).await.expect(path);
+            let (role, key, range_end) = ("owner".to_owned(), "own/".into(), "own/m".into());
+            let revoke = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
+            as_root(&connection, "/etcdserverpb.Auth/RoleRevokePermission", revoke).await;
+            let ended = soon(owner.message()).await.expect("no error").expect("a response");
+            assert_eq!((ended.watch_id, ended.canceled), (0, true), "it ends without a write");
+            assert!(ended.cancel_reason.ends_with(DENIED), "{ended:?}");
+            for key in ["own/a", "own/z"] {
+                as_root(&connection, "/etcdserverpb.KV/Put", put_request(key, "")).await;
             }
-            assert_eq!(soon(responses.message()).await.expect("no error").expect("an event").events.len(), 1);
-            let (token, again) = (log_in(&connection, "reader").await, watch("own/a", "").encode_to_vec());
-            let rejection = refusal(&connection, Some(&token), "/etcdserverpb.Watch/Watch", again).await;
-            assert_eq!(rejection.as_deref(), Some(DENIED));
+            for (stream, want) in [(&mut owner, 1), (&mut reader, 0)] {
+                let event = soon(stream.message()).await.expect("no error").expect("an event");
+                assert_eq!((event.watch_id, event.events.len()), (want, 1), "the permitted watch goes on");
+            }
+
+            let delete = pb::AuthUserDeleteRequest { name: "reader".to_owned() };
+            as_root(&connection, "/etcdserverpb.Auth/UserDelete", delete).await;
+            as_root(&connection, "/etcdserverpb.Auth/UserChangePassword", new_password("owner", "new")).await;
+            for key in ["own/a", "own/z"] {
+                as_root(&connection, "/etcdserverpb.KV/Put", put_request(key, "")).await;
+            }
+            for (stream, why) in
+                [(&mut reader, "a deleted user"), (&mut owner, "a new password"), (&mut anonymous, "no user")]
+            {
+                assert_eq!(soon(stream.message()).await.expect_err(why).code(), Code::Unavailable, "{why}");
+            }
         },
     );
 }

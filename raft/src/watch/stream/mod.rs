@@ -6,6 +6,7 @@
 //! alternates between such a read and returning a queued response.
 
 mod catch_up;
+mod permissions;
 mod prefetch;
 mod progress;
 mod responses;
@@ -67,6 +68,8 @@ pub struct WatchStream {
     next_note: Instant,
     /// The watch id at which the pass over the watchers for periodic progress notifications continues, if it has begun.
     note_from: Option<i64>,
+    /// The generation of the permissions against which the watchers were last checked; 0 for none.
+    checked_generation: u64,
     random: SmallRng,
 }
 
@@ -106,11 +109,12 @@ impl WatchStream {
             progress_asked: false,
             next_note,
             note_from: None,
+            checked_generation: 0,
             random,
         }
     }
 
-    /// Sets the client that lag reports show for this stream.
+    /// Sets the stream's client, whose permissions apply, and whom lag reports show.
     pub(crate) fn with_owner(self, owner: Owner) -> Self {
         self.hub.lock().streams.get_mut(&self.id).expect("an open stream").owner = Arc::new(owner);
         self
@@ -212,11 +216,15 @@ impl WatchStream {
 
     /// Cancels a watch. An unknown ID is ignored.
     pub fn cancel(&mut self, watch_id: i64) {
-        if !self.hub.remove(self.id, watch_id) {
+        self.end(WatchAnswer { watch_id, ..WatchAnswer::default() });
+    }
+
+    /// Removes the watcher that `answer` names, if it exists, and queues `answer` as its cancellation.
+    fn end(&self, answer: WatchAnswer) {
+        if !self.hub.remove(self.id, answer.watch_id) {
             return;
         }
-        let revision = self.hub.sources.engine.revision();
-        let answer = WatchAnswer { watch_id, revision, canceled: true, ..WatchAnswer::default() };
+        let answer = WatchAnswer { revision: self.hub.sources.engine.revision(), canceled: true, ..answer };
         self.hub.lock().streams.get_mut(&self.id).expect("an open stream").answer(answer);
     }
 
@@ -236,7 +244,7 @@ impl WatchStream {
     ///
     /// # Errors
     /// [`crate::Error::Storage`] if history cannot be read; [`crate::Error::SetUnavailable`] if a replica set fails in the middle of a
-    /// large revision.
+    /// large revision; an error of authentication if the caller's credentials have ended.
     pub async fn next(&mut self) -> Result<WatchAnswer> {
         loop {
             if self.giving_large.is_some() {
@@ -255,6 +263,7 @@ impl WatchStream {
                 continue;
             }
             self.previous_prefetch.wait().await?;
+            self.enforce_permissions()?;
             match self.pop() {
                 Some(Queued::Answer(answer)) => return Ok(answer),
                 Some(Queued::Changes(changes)) => {
