@@ -26,6 +26,7 @@ mod idle;
 mod image;
 mod maintenance;
 mod mend;
+mod missing;
 mod open;
 mod readers;
 mod scavenged;
@@ -68,6 +69,7 @@ pub use image::Image;
 pub use maintenance::{Erasure, Holder};
 use maintenance::{ErasureProgress, Frozen, Maintenance};
 pub use mend::{LostValue, LostValues, Place};
+pub use missing::MissingFiles;
 pub(crate) use readers::Reader;
 pub use scavenged::Scavenged;
 #[doc(hidden)]

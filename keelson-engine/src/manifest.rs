@@ -280,6 +280,11 @@ impl Manifest {
         self.replace(self.state.clone())
     }
 
+    /// The names of `CURRENT` and the manifest; none while a failed edit leaves them in doubt.
+    pub(crate) fn needed_files(&self) -> Vec<String> {
+        if self.settled { vec![CURRENT.to_owned(), file_name(self.number)] } else { Vec::new() }
+    }
+
     /// Reads `CURRENT` and the manifest from the medium. Returns all errors.
     pub(crate) fn verify(&self) -> Vec<Error> {
         if !self.settled {

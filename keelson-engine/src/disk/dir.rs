@@ -11,6 +11,7 @@ use super::os::{NATIVE, Os, open_at};
 use super::permissions::{self, DIRECTORY_MODE, PermissionWarning};
 use super::{Disk, File, check_name, sum_lengths};
 use crate::error::{Error, IN_USE, reason};
+use parking_lot::{Mutex, RwLock};
 use rustix::fs::{AtFlags, FileType, OFlags};
 use std::fs::{DirBuilder, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
@@ -50,9 +51,10 @@ const UNKNOWN_FREE_BYTES: u64 = 1 << 50;
 pub struct DirDisk {
     /// The absolute path at the time of opening.
     path: PathBuf,
-    directory: Arc<Directory>,
+    /// Replaced only by [`Disk::start_over`].
+    directory: RwLock<Arc<Directory>>,
     /// The directory's lock; `None` for a reader that takes no lock, or found no lock file.
-    _lock: Option<Lock>,
+    lock: Mutex<Option<Lock>>,
     /// Whether files are opened read-only.
     read_only: bool,
     os: &'static dyn Os,
@@ -66,10 +68,8 @@ impl DirDisk {
     /// another process.
     pub fn open(path: &Path) -> Result<Self, Error> {
         let disk = DirDisk::open_unlocked(path)?;
-        let file = open_at(&disk.directory.file, LOCK, OFlags::RDWR | OFlags::CREATE)
-            .map_err(|error| refused("cannot write to directory", path, &error))?;
-        let lock = Lock::take(file, std::fs::File::try_lock, path)?;
-        Ok(DirDisk { _lock: Some(lock), read_only: false, ..disk })
+        let lock = Lock::exclusive(&disk.directory(), path)?;
+        Ok(DirDisk { lock: Some(lock).into(), read_only: false, ..disk })
     }
 
     /// As [`DirDisk::open`], but first creates the directory and its parents if they are missing.
@@ -98,9 +98,9 @@ impl DirDisk {
     /// # Errors
     /// [`Error::Refused`] naming the directory if it is not there, or is in use by another process.
     pub fn open_read_only(path: &Path) -> Result<Self, Error> {
-        let mut disk = DirDisk::open_unlocked(path)?;
-        match open_at(&disk.directory.file, LOCK, OFlags::RDONLY) {
-            Ok(file) => disk._lock = Some(Lock::take(file, std::fs::File::try_lock_shared, path)?),
+        let disk = DirDisk::open_unlocked(path)?;
+        match open_at(&disk.directory().file, LOCK, OFlags::RDONLY) {
+            Ok(file) => *disk.lock.lock() = Some(Lock::take(file, std::fs::File::try_lock_shared, path)?),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(refused("cannot lock directory", path, &error)),
         }
@@ -119,8 +119,8 @@ impl DirDisk {
         let directory = opened.map_err(|error| refused("cannot open directory", path, &error))?;
         Ok(DirDisk {
             path: resolved,
-            directory: Directory::new(directory),
-            _lock: None,
+            directory: Directory::new(directory).into(),
+            lock: None.into(),
             read_only: true,
             os: NATIVE,
         })
@@ -133,7 +133,7 @@ impl DirDisk {
     /// owns.
     #[must_use]
     pub fn restrict_permissions(&self, is_own: &dyn Fn(&str) -> bool) -> Vec<PermissionWarning> {
-        permissions::restrict(&self.directory.file, &self.path, is_own)
+        permissions::restrict(&self.directory().file, &self.path, is_own)
     }
 
     /// A warning for the caller to report if the directory is on ZFS or btrfs. These write every change to new blocks and may compress
@@ -146,7 +146,7 @@ impl DirDisk {
                 "{path} is on a volume that reports no size: only a failed write will show that it is full"
             ));
         }
-        match self.os.copy_on_write_file_system(&self.directory.file) {
+        match self.os.copy_on_write_file_system(&self.directory().file) {
             Ok(name) => name.map(|name| {
                 format!(
                     "{path} is on {name}, a copy-on-write file system: if it fills up, deletes and compactions may fail too; \
@@ -163,17 +163,22 @@ impl DirDisk {
         DirDisk { os, ..self }
     }
 
+    fn directory(&self) -> Arc<Directory> {
+        Arc::clone(&self.directory.read())
+    }
+
     /// The file system's sizes; `None` if it reports none, as ramfs and some FUSE drivers do.
     fn sizes(&self) -> io::Result<Option<rustix::fs::StatVfs>> {
-        match rustix::fs::fstatvfs(&self.directory.file) {
+        match rustix::fs::fstatvfs(&self.directory().file) {
             Err(rustix::io::Errno::NOSYS | rustix::io::Errno::OPNOTSUPP) => Ok(None),
             stats => Ok(Some(stats?).filter(|stats| stats.f_blocks != 0)),
         }
     }
 
     fn open_file(&self, name: &str, flags: OFlags) -> io::Result<Arc<dyn File>> {
-        let open = || open_at(&self.directory.file, name, flags);
-        let handle = self.directory.handle(checked(name)?, !flags.contains(OFlags::RDWR), open)?;
+        let directory = self.directory();
+        let open = || open_at(&directory.file, name, flags);
+        let handle = directory.handle(checked(name)?, !flags.contains(OFlags::RDWR), open)?;
         Ok(Arc::new(DirFile { handle, os: self.os, has_cached_reads: AtomicBool::new(true) }))
     }
 }
@@ -190,6 +195,21 @@ fn refused(what: &str, path: &Path, source: &io::Error) -> Error {
     Error::Refused(format!("{what} {}: {}", path.display(), reason(source)))
 }
 
+fn into_io(error: Error) -> io::Error {
+    io::Error::new(error.io_kind().unwrap_or(io::ErrorKind::Other), error)
+}
+
+/// Whether `path` leads to the open `file`.
+fn leads_to(path: &Path, file: &std::fs::File) -> io::Result<bool> {
+    let open = file.metadata()?;
+    match path.metadata() {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            Ok(false)
+        }
+        found => found.map(|found| (found.dev(), found.ino()) == (open.dev(), open.ino())),
+    }
+}
+
 /// The lock of a directory, released on drop.
 #[derive(Debug)]
 struct Lock {
@@ -199,6 +219,12 @@ struct Lock {
 }
 
 impl Lock {
+    fn exclusive(directory: &Directory, path: &Path) -> Result<Lock, Error> {
+        let file = open_at(&directory.file, LOCK, OFlags::RDWR | OFlags::CREATE)
+            .map_err(|error| refused("cannot write to directory", path, &error))?;
+        Lock::take(file, std::fs::File::try_lock, path)
+    }
+
     fn take(
         file: std::fs::File,
         try_lock: fn(&std::fs::File) -> Result<(), TryLockError>,
@@ -247,23 +273,28 @@ impl Disk for DirDisk {
     }
 
     fn open_uncached(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        retry_evicting(|| self.os.open_uncached(&self.directory.file, checked(name)?))
+        retry_evicting(|| self.os.open_uncached(&self.directory().file, checked(name)?))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.directory.pin(from)?;
-        self.directory.pin(to)?;
-        Ok(rustix::fs::renameat(&self.directory.file, checked(from)?, &self.directory.file, checked(to)?)?)
+        self.directory().pin(from)?;
+        self.directory().pin(to)?;
+        Ok(rustix::fs::renameat(
+            &self.directory().file,
+            checked(from)?,
+            &self.directory().file,
+            checked(to)?,
+        )?)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.directory.pin(name)?;
-        Ok(rustix::fs::unlinkat(&self.directory.file, checked(name)?, AtFlags::empty())?)
+        self.directory().pin(name)?;
+        Ok(rustix::fs::unlinkat(&self.directory().file, checked(name)?, AtFlags::empty())?)
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in retry_evicting(|| Ok(rustix::fs::Dir::read_from(&self.directory.file)?))? {
+        for entry in retry_evicting(|| Ok(rustix::fs::Dir::read_from(&self.directory().file)?))? {
             let name = entry?.file_name().to_string_lossy().into_owned();
             if ![LOCK, ".", ".."].contains(&name.as_str()) {
                 names.push(name);
@@ -275,13 +306,39 @@ impl Disk for DirDisk {
 
     fn used_bytes(&self) -> io::Result<u64> {
         sum_lengths(self.list()?.iter().map(|name| {
-            let stat = rustix::fs::statat(&self.directory.file, name, AtFlags::SYMLINK_NOFOLLOW)?;
+            let stat = rustix::fs::statat(&self.directory().file, name, AtFlags::SYMLINK_NOFOLLOW)?;
             Ok(if FileType::from_raw_mode(stat.st_mode).is_file() { stat.st_size as u64 } else { 0 })
         }))
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        self.directory.file.sync_all()
+        self.directory().file.sync_all()
+    }
+
+    fn is_in_place(&self) -> io::Result<bool> {
+        let directory = self.directory();
+        if !leads_to(&self.path, &directory.file)? {
+            return Ok(false);
+        }
+        let mut lock = self.lock.lock();
+        let Some(held) = lock.as_mut().filter(|_| !self.read_only) else { return Ok(true) };
+        if !leads_to(&self.path.join(LOCK), &held.file)? {
+            // This fails if another process has started here, or a bind mount leads to a deleted directory.
+            let Ok(taken) = Lock::exclusive(&directory, &self.path) else { return Ok(false) };
+            *held = taken;
+        }
+        Ok(true)
+    }
+
+    fn start_over(&self) -> io::Result<()> {
+        let new = DirDisk::open_or_create(&self.path).map_err(into_io)?;
+        if new.list()?.iter().any(|name| crate::is_store_file(name)) {
+            let text = format!("{} was replaced by a directory with another store", self.path.display());
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
+        }
+        *self.directory.write() = new.directory();
+        *self.lock.lock() = new.lock.into_inner();
+        Ok(())
     }
 
     fn is_read_only(&self) -> bool {
@@ -301,16 +358,15 @@ impl Disk for DirDisk {
     }
 
     fn make_directory(&self, path: &Path) -> io::Result<Arc<dyn Disk>> {
-        let failed = |error: Error| io::Error::new(error.io_kind().unwrap_or(io::ErrorKind::Other), error);
         let check_empty = |directory: &DirDisk| {
             let occupied = || io::Error::new(io::ErrorKind::AlreadyExists, "the directory is not empty");
             directory.list()?.is_empty().then_some(()).ok_or_else(occupied)
         };
         if path.is_dir() {
             // Also before locking, which creates a file.
-            check_empty(&DirDisk::open_unlocked(path).map_err(failed)?)?;
+            check_empty(&DirDisk::open_unlocked(path).map_err(into_io)?)?;
         }
-        let directory = DirDisk::open_or_create(path).map_err(failed)?;
+        let directory = DirDisk::open_or_create(path).map_err(into_io)?;
         check_empty(&directory)?;
         for warning in directory.restrict_permissions(&|_| false) {
             ::log::warn!("{warning}");
@@ -320,7 +376,7 @@ impl Disk for DirDisk {
 
     fn link(&self, name: &str, path: &Path) -> io::Result<()> {
         Ok(rustix::fs::linkat(
-            &self.directory.file,
+            &self.directory().file,
             checked(name)?,
             rustix::fs::CWD,
             path.join(name),
@@ -509,7 +565,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         for open in [DirDisk::open, DirDisk::open_read_only] {
             let disk = open(directory.path()).unwrap();
-            let inherited = disk._lock.as_ref().unwrap().file.try_clone().unwrap();
+            let inherited = disk.lock.lock().as_ref().unwrap().file.try_clone().unwrap();
             let mut child = Command::new("cat").stdin(Stdio::piped()).stdout(inherited).spawn().unwrap();
             drop(disk);
             DirDisk::open(directory.path()).unwrap();
@@ -521,7 +577,8 @@ mod tests {
     fn a_forked_copy_of_the_lock_does_not_release_it() {
         let directory = tempfile::tempdir().unwrap();
         let disk = DirDisk::open(directory.path()).unwrap();
-        let lock = disk._lock.as_ref().unwrap();
+        let held = disk.lock.lock();
+        let lock = held.as_ref().unwrap();
         drop(Lock { file: lock.file.try_clone().unwrap(), process_id: lock.process_id + 1 });
         DirDisk::open(directory.path()).unwrap_err();
     }

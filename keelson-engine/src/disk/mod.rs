@@ -105,6 +105,23 @@ pub trait Disk: Send + Sync + std::fmt::Debug + 'static {
     /// Any I/O error. The directory changes may or may not be durable then.
     fn sync_dir(&self) -> io::Result<()>;
 
+    /// Whether the path by which the directory was opened still leads to it. If so, this also replaces a deleted lock file.
+    ///
+    /// # Errors
+    /// Whatever the system reports.
+    fn is_in_place(&self) -> io::Result<bool> {
+        Ok(true)
+    }
+
+    /// Leaves a directory that is no longer [in place](Disk::is_in_place) for the one at its path, which is created if
+    /// necessary. Open files stay usable, but their names are gone.
+    ///
+    /// # Errors
+    /// `AlreadyExists` if that directory has a store; whatever the system reports.
+    fn start_over(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Whether the disk rejects writes. A store on it is then opened read-only.
     fn is_read_only(&self) -> bool {
         false

@@ -326,6 +326,23 @@ impl Log {
         state.segments.range(..=state.durable.uid).rev().map(|(uid, _)| *uid).collect()
     }
 
+    /// The names of the files of the segments with a durable frame, and of `LOG-END` if it was written.
+    pub(crate) fn needed_files(&self) -> Vec<String> {
+        let end = self.has_written_end().then(|| super::LOG_END.to_owned());
+        let state = self.state.lock();
+        let places = state.segments.range(..=state.durable.uid).filter_map(|(_, segment)| segment.place());
+        places.map(|place| place.name.clone()).chain(end).collect()
+    }
+
+    /// The name of the newest durable segment, if its file is deleted and another has taken the name.
+    pub(crate) fn replaced_segment(&self) -> Option<String> {
+        let segment = Arc::clone(self.state.lock().segments.values().rfind(|it| it.place().is_some())?);
+        let PoolFile { name, file, .. } = segment.place()?;
+        // Some file systems report no links for any file.
+        let is_replaced = file.links().ok()? == 0 && self.disk.open_sealed(name).ok()?.links().ok()? > 0;
+        is_replaced.then(|| name.clone())
+    }
+
     /// Starts a scan of a segment's durable frames, past the page cache; `None` if the segment was released.
     ///
     /// # Errors

@@ -415,6 +415,10 @@ impl Log {
         Ok(())
     }
 
+    pub(super) fn has_written_end(&self) -> bool {
+        self.witness.lock().written_at.is_some()
+    }
+
     /// Reads `LOG-END`, bypassing the page cache, and checks that the files that it lists exist. Returns all
     /// errors.
     pub(crate) fn verify_end(&self) -> Vec<Error> {

@@ -57,7 +57,7 @@ pub(crate) use lag::LagMonitor;
 #[cfg(test)]
 pub(crate) use leaders::Reachability;
 pub(crate) use leaders::{DiskProbe, Leaders, ReachabilityProbe, Tiebreakers};
-pub(crate) use members::{Reconciler, until_left, until_voting};
+pub(crate) use members::{Reconciler, have_all_started, until_left, until_voting};
 pub(crate) use outages::OutageMonitor;
 pub(crate) use peer_service::PeerService;
 pub(crate) use peers::Peers;

@@ -202,7 +202,7 @@ impl Store {
         self.parts.leaders.stop().await;
     }
 
-    fn request_timeout(&self) -> Duration {
+    pub(super) fn request_timeout(&self) -> Duration {
         Duration::from_millis(request_ms(&self.parts.config))
     }
 

@@ -8,7 +8,8 @@
 //! to that client's permissions.
 //!
 //! * `open`: builds all parts. `tasks`: starts their tasks. `lifecycle`: joining, stopping, failing.
-//! * `recovery`: whether the member may serve. `group_shards`: the shards of the other groups.
+//! * `recovery`: whether the member may serve. `durability`: whether it may accept writes.
+//! * `group_shards`: the shards of the other groups.
 //! * `kv`, `lease`, `maintenance`, `cluster`, `auth`: etcd's services.
 //! * `activity`, `groups`, `policy`, `ranges`, `space`, `versions`: Keelson's own.
 //! * `status`, `member_states`: status and metrics. `background`: the steps that the owner runs on its own threads.
@@ -17,6 +18,7 @@ mod activity;
 mod auth;
 mod background;
 mod cluster;
+mod durability;
 mod group_shards;
 mod groups;
 mod kv;
@@ -222,6 +224,9 @@ impl Store {
             return Err(Error::Stopped);
         }
         parts.availability.check_replicating()?;
+        if parts.availability.check_durable().is_err() && self.must_be_durable(&command) {
+            self.until_durable().await?;
+        }
 
         self.enter(Phase::Queue);
         if self.caller == Caller::Impostor {

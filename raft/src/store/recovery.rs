@@ -22,9 +22,11 @@ impl Store {
     /// Whether this member can serve every kind of request, given a leader.
     ///
     /// # Errors
-    /// [`Error::Unconfirmed`], [`Error::DiskFull`].
+    /// [`Error::Unconfirmed`], [`Error::DiskFull`], [`Error::FilesMissing`], [`Error::Forming`].
     pub fn check_available(&self) -> Result<()> {
-        self.check_recovered().and_then(|()| self.parts.availability.check_replicating())
+        self.check_recovered()?;
+        self.parts.availability.check_replicating()?;
+        self.parts.availability.check_durable()
     }
 
     /// Waits until [`Store::check_available`] succeeds (if `is_available`) or fails (otherwise). Cancel safe.

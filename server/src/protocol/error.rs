@@ -98,7 +98,11 @@ pub fn answer(error: &Error) -> (Code, Cow<'static, str>) {
         Error::Stopped | Error::Removed | Error::Wiped | Error::Behind { .. } | Error::Damaged => {
             (Code::Unavailable, "etcdserver: server stopped")
         }
-        Error::Unconfirmed | Error::DiskFull | Error::SetUnavailable(_) => {
+        Error::Unconfirmed
+        | Error::DiskFull
+        | Error::SetUnavailable(_)
+        | Error::Forming
+        | Error::FilesMissing => {
             return (Code::Unavailable, Cow::Owned(format!("keelson: {error}")));
         }
         Error::HomeGroupRequired | Error::GroupDraining | Error::GroupPinned(_) | Error::SetChange(_) => {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use crossbeam_channel::Sender;
 use tokio::task::JoinSet;
 
+use super::directory_checks;
 use super::launch::{Claimed, Halt, Launch};
 use super::listeners::{Listeners, accept, announce};
 use super::member::life::{self, End, Start};
@@ -118,7 +119,8 @@ async fn serve(
     };
     life::live_once(start, force, accept, |mut member| {
         roster.iter().for_each(|roster| roster.follow(member.store(), member.is_late.flag()));
-        spawn(super::directory_size::keep_measuring(
+        spawn(directory_checks::keep_checking_files(member.store().clone(), member.stopping()));
+        spawn(directory_checks::keep_measuring(
             Arc::clone(&disk),
             Arc::clone(&member.metrics.disk),
         ));
@@ -132,6 +134,7 @@ async fn serve(
         member = member.with_peer_routes(routes);
         let mut checked = Ok(());
         if let Some(auto_join) = auto_join {
+            member.store().require_voters(auto_join.voters_needed());
             spawn(promote_self(member.store().clone()));
             let routes = Admission::router(member.store(), &settings, auto_join);
             member = member.with_peer_routes(routes);

@@ -16,7 +16,7 @@
 //! docs/internals/scheduling.md lists the threads.
 
 mod connection;
-mod directory_size;
+mod directory_checks;
 mod home;
 mod launch;
 mod listeners;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use server::pb::etcdserverpb::{
-    AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, MemberListRequest,
-    RangeRequest,
+    AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest,
+    MemberAddRequest, MemberListRequest, MemberRemoveRequest, RangeRequest,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -15,7 +15,7 @@ use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::put;
+use crate::common::kv::{put, try_put};
 use crate::common::program::{Lines, READY, Running, keelson, port};
 use crate::common::scrape::Scrape;
 use crate::common::{page, soon, until};
@@ -111,6 +111,18 @@ impl Cluster {
         Ok(soon(KvClient::new(self.hosts.connect(n).await).range(all)).await?.into_inner().count)
     }
 
+    /// Adds the user root, and enables authentication.
+    async fn enable_auth(&self) {
+        let (mut auth, root) = (AuthClient::new(self.hosts.connect(0).await), || "root".to_owned());
+        let user = AuthUserAddRequest { name: root(), password: root(), ..AuthUserAddRequest::default() };
+        soon(auth.user_add(user)).await.expect("added");
+        soon(auth.role_add(AuthRoleAddRequest { name: root() })).await.expect("added");
+        soon(auth.user_grant_role(AuthUserGrantRoleRequest { user: root(), role: root() }))
+            .await
+            .expect("granted");
+        soon(auth.auth_enable(AuthEnableRequest {})).await.expect("enabled");
+    }
+
     async fn assert_all_have_the_keys(&self) {
         for n in 0..self.listed {
             assert_eq!(self.count(n).await.expect("read"), 3, "m{n}");
@@ -135,18 +147,67 @@ async fn a_lost_member_is_replaced_under_a_new_id_with_tls_groups_and_authentica
     assert_eq!((before["m1"], before["m2"]), (after["m1"], after["m2"]));
     cluster.assert_all_have_the_keys().await;
 
-    let (mut auth, root) = (AuthClient::new(cluster.hosts.connect(1).await), || "root".to_owned());
-    let user = AuthUserAddRequest { name: root(), password: root(), ..AuthUserAddRequest::default() };
-    soon(auth.user_add(user)).await.expect("added");
-    soon(auth.role_add(AuthRoleAddRequest { name: root() })).await.expect("added");
-    soon(auth.user_grant_role(AuthUserGrantRoleRequest { user: root(), role: root() }))
-        .await
-        .expect("granted");
-    soon(auth.auth_enable(AuthEnableRequest {})).await.expect("enabled");
+    cluster.enable_auth().await;
     cluster.lose(0, first);
     let _first = cluster.start(0, "");
     cluster.until_ready(0).await;
     assert_eq!(cluster.count(0).await.expect_err("no user").message(), "etcdserver: user name is empty");
+}
+
+#[tokio::test]
+async fn no_write_is_accepted_while_only_the_founder_votes() {
+    let cluster = Cluster::new("--raft-groups=3 --raft-boundaries=h,p --election-timeout=500");
+    let others = [1, 2].map(|n| cluster.start(n, ""));
+    // It listens elsewhere than it advertises, so it finds the others empty, but they cannot join it.
+    let deaf = format!("--listen-peer-urls={}", cluster.hosts.peer_url(5));
+    for start in ["the first start", "a restart"] {
+        let founder = cluster.start(0, &deaf);
+        founder.1.find(READY);
+        assert_eq!(cluster.probe(0, "/readyz").await, Some(503), "{start}");
+        let error = try_put(&cluster.hosts.address(0), "a", "").await.expect_err(start);
+        assert!(error.message().contains("cluster is forming"), "{start}: {error}");
+    }
+    let founder = cluster.start(0, "");
+    let members = cluster.until_complete().await;
+    assert_eq!(cluster.count(0).await.expect("read"), 0);
+
+    // A cluster that has formed may shrink, although its flags still list three.
+    for name in ["m2", "m1"] {
+        let mut client = ClusterClient::new(cluster.hosts.connect(0).await);
+        until(async || client.member_remove(MemberRemoveRequest { id: members[name] }).await.is_ok()).await;
+    }
+    drop((others, founder));
+    let _founder = cluster.start(0, "");
+    cluster.until_ready(0).await;
+    cluster.write(0).await;
+}
+
+#[tokio::test]
+async fn with_authentication_an_unlisted_member_needs_a_certificate_or_consent() {
+    for has_certificates in [false, true] {
+        let mut cluster = Cluster { listed: 1, ..Cluster::new("") };
+        if has_certificates {
+            cluster = cluster.with_peer_tls();
+        }
+        let _first = cluster.start(0, "");
+        cluster.until_complete().await;
+        cluster.enable_auth().await;
+        cluster.listed = 2;
+        let second = cluster.start(1, "");
+        if !has_certificates {
+            second.1.find("authentication is on");
+            assert!(!cluster.hosts.dir(1).join("IDENTITY").exists());
+            let (connection, root) = (cluster.hosts.connect(0).await, || "root".to_owned());
+            let login = AuthenticateRequest { name: root(), password: root() };
+            let login =
+                soon(AuthClient::new(connection.clone()).authenticate(login)).await.expect("logged in");
+            let peer_ur_ls = vec![cluster.hosts.peer_url(1)];
+            let mut add = tonic::Request::new(MemberAddRequest { peer_ur_ls, is_learner: true });
+            add.metadata_mut().insert("token", login.into_inner().token.parse().expect("text"));
+            soon(ClusterClient::new(connection).member_add(add)).await.expect("added");
+        }
+        cluster.until_ready(1).await;
+    }
 }
 
 #[tokio::test]

@@ -1,5 +1,5 @@
 //! Reads and writes the file `LINEAGE`, in which the survivor of a lost quorum records the cluster that it
-//! has left.
+//! has left, and a member that joins by itself records that its cluster has formed.
 //!
 //! Old members know only the survivor's member ID, so no other member needs the file. It is kept outside the
 //! store because the survivor must reject them also before it has replayed its log, and while it rebuilds a
@@ -31,6 +31,8 @@ pub struct Lineage {
     pub abandoned: BTreeSet<u64>,
     /// The cluster IDs that this member had before `keelson recover`.
     pub former_clusters: BTreeSet<u64>,
+    /// Whether the member has seen enough of the listed members vote in its present cluster. Only for `--auto-join`.
+    pub has_formed: bool,
 }
 
 impl Lineage {

@@ -55,8 +55,8 @@ impl MemberFiles {
         self.lineage.lock().clone()
     }
 
-    /// Changes the file `LINEAGE`. A failure is only logged, so that a full disk does not prevent a forced
-    /// start, whose log also records it.
+    /// Changes the file `LINEAGE`. A failure is only logged, so that a full disk does not prevent a start:
+    /// the log also records a forced one, and a cluster is found to be formed again.
     pub fn update_lineage(&self, change: impl FnOnce(&mut Lineage)) {
         let mut stored = self.lineage.lock();
         let mut changed = stored.clone();
@@ -64,7 +64,7 @@ impl MemberFiles {
         if changed != *stored {
             match changed.store(&*self.disk) {
                 Ok(()) => *stored = changed,
-                Err(error) => tracing::warn!(%error, "failed to record a forced new cluster outside the log"),
+                Err(error) => tracing::warn!(%error, "failed to update the file LINEAGE"),
             }
         }
     }
@@ -88,6 +88,16 @@ impl MemberFiles {
             .iter()
             .filter(|name| self.verify_file(name).is_err())
             .try_for_each(|name| self.rewrite(name).map(drop))
+    }
+
+    /// Rewrites the files that are missing, and reads no others.
+    pub fn replace_missing(&self) -> Result<()> {
+        let listed = self.disk.list().map_err(|error| engine::Error::io("data directory", &error))?;
+        for name in self.names().iter().filter(|it| !listed.contains(it) && self.verify_file(it).is_err()) {
+            self.rewrite(name)?;
+            tracing::warn!(file = name, "replaced a missing file");
+        }
+        Ok(())
     }
 
     /// Rewrites a file and reads it back. Returns `false` if it is not a metadata file.

@@ -9,6 +9,9 @@
 //!
 //! A FULL DISK. While a majority has free space, a member without any stops replicating, and so cannot serve
 //! requests that need the newest state (see `disk_guard`).
+//!
+//! A WRITE THAT WOULD NOT BE DURABLE. The member rejects writes while its cluster has too few voters yet, or a
+//! restart would not find its files (see `store::durability`).
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -43,7 +46,7 @@ impl Participation {
     }
 }
 
-/// Tracks whether an unconfirmed log tail, a pending bump or a full disk prevents this member from serving.
+/// The conditions that prevent this member from serving.
 #[derive(Debug, Default)]
 pub struct Availability {
     /// Term and raft index of the last entry that was in the log at startup but was not known to be
@@ -53,6 +56,8 @@ pub struct Availability {
     pub applied_before: AtomicU64,
     is_unconfirmed: AtomicBool,
     awaits_bump: AtomicBool,
+    is_forming: AtomicBool,
+    lacks_files: AtomicBool,
     /// Whether the member lags the majority, as determined by `cluster::lag`.
     pub is_left_behind: AtomicBool,
     /// The member's [`Participation`], as its discriminant.
@@ -93,6 +98,31 @@ impl Availability {
     /// [`Error::DiskFull`].
     pub fn check_replicating(&self) -> Result<()> {
         if self.participation().is_withdrawn() { Err(Error::DiskFull) } else { Ok(()) }
+    }
+
+    /// Checks that a write through this member would be as durable as its client expects.
+    ///
+    /// # Errors
+    /// [`Error::FilesMissing`], [`Error::Forming`].
+    pub fn check_durable(&self) -> Result<()> {
+        if self.lacks_files.load(Ordering::Acquire) {
+            return Err(Error::FilesMissing);
+        }
+        if self.is_forming.load(Ordering::Acquire) { Err(Error::Forming) } else { Ok(()) }
+    }
+
+    pub fn set_forming(&self, is_forming: bool) {
+        self.is_forming.store(is_forming, Ordering::Release);
+        self.changes.send_replace(());
+    }
+
+    /// Returns the previous value.
+    pub fn set_lacks_files(&self, lacks_files: bool) -> bool {
+        let before = self.lacks_files.swap(lacks_files, Ordering::AcqRel);
+        if before != lacks_files {
+            self.changes.send_replace(());
+        }
+        before
     }
 
     /// Waits until `holds` returns true.

@@ -264,6 +264,17 @@ pub enum Error {
          a Range in key order, and delete without prev_kv"
     )]
     ResponseTooLarge,
+    /// Too few of the listed members vote yet.
+    #[error(
+        "cluster is forming, and too few of the members in --initial-cluster have joined; start them, or list fewer"
+    )]
+    Forming,
+    /// A restart of this member would not find its files.
+    #[error(
+        "member's files were deleted, moved or covered by a mount; use another member, or if there is none, save a snapshot \
+         before you stop it"
+    )]
+    FilesMissing,
 }
 
 impl From<engine::Error> for Error {

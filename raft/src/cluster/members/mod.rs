@@ -200,7 +200,7 @@ impl Reconciler {
 }
 
 /// Whether every raft group of this member's replica set has started on this member.
-fn have_all_started(applied: &AppliedState, groups: &GroupSet) -> bool {
+pub(crate) fn have_all_started(applied: &AppliedState, groups: &GroupSet) -> bool {
     applied.position_in_all_groups().into_keys().all(|group| groups.get(group).is_some())
 }
 

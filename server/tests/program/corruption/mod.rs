@@ -4,6 +4,7 @@
 
 pub(crate) mod cluster;
 mod matrix;
+mod missing;
 
 use std::os::unix::fs::FileExt as _;
 

@@ -1,9 +1,9 @@
 //! The cluster's side of `--auto-join`: a running member adds an empty peer (one without data) to the
 //! cluster, and first removes the peer's former member ID if it has lost its data.
 //!
-//! The changes are made with this member's own privileges, so they work with authentication on. That grants
-//! nothing new: a client that passes the peer port's TLS can act as a member already. The leader applies the
-//! same rules as to `etcdctl member`.
+//! The changes are made with this member's own privileges, and the leader applies the same rules as to
+//! `etcdctl member`. So with authentication on, the request needs consent: a certificate from the peers' CA, or
+//! peer URLs that the operator has put into this member's `--initial-cluster`, or root into the member list.
 //!
 //! INVARIANT: a member is removed only if, after it was read from the member list, an empty process responded
 //! at its peer URLs. A delayed request or a second process with the same flags therefore cannot remove a
@@ -12,8 +12,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::Body;
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::response::Response;
 use axum::routing::{get, post};
 use http::StatusCode;
@@ -21,13 +20,14 @@ use raft::Store;
 use raft::request::{Member, MemberChange};
 use raft::sets::SET_SIZES;
 use sorted::internal::DynSort as _;
+use tokio::sync::Mutex;
 
 use super::protocol::{self, ADMISSION_TIMEOUT, Admitted, JoinRequest, Status, URLS_MAX};
 use super::{AutoJoin, sets};
 use crate::config::{Resolver, Url};
 use crate::serve::startup::polling::{BODY_BYTES_MAX, json};
 use crate::settings::Settings;
-use crate::tls::Tls;
+use crate::tls::{Session, Tls};
 
 type Rejection = (StatusCode, String);
 
@@ -35,8 +35,11 @@ type Rejection = (StatusCode, String);
 #[derive(Clone)]
 pub(in crate::serve) struct Admission {
     store: Store,
-    token: String,
+    auto_join: Arc<AutoJoin>,
     tls: Option<Arc<Tls>>,
+    /// The peer URLs of the members that were removed here, until their successors are added. The lock lets one
+    /// admission run at a time.
+    vacated: Arc<Mutex<Vec<Vec<String>>>>,
     /// Whether new members join as learners; false with `--max-learners=0`. Even then, raft lets a new member
     /// vote only once it has the log.
     adds_learners: bool,
@@ -47,7 +50,8 @@ impl Admission {
     pub(in crate::serve) fn router(store: &Store, settings: &Settings, auto_join: &AutoJoin) -> Router {
         let admission = Admission {
             store: store.clone(),
-            token: auto_join.token.clone(),
+            auto_join: Arc::new(auto_join.clone()),
+            vacated: Arc::default(),
             tls: settings.listen.peer_tls.clone(),
             adds_learners: settings.member_rules.learners_max > 0,
         };
@@ -57,11 +61,12 @@ impl Admission {
             .with_state(admission)
     }
 
-    async fn admit(&self, request: JoinRequest) -> Result<Admitted, Rejection> {
+    async fn admit(&self, request: JoinRequest, has_certificate: bool) -> Result<Admitted, Rejection> {
         let conflict = |reason: String| (StatusCode::CONFLICT, reason);
-        if request.token != self.token {
+        if request.token != self.auto_join.token {
             return Err(conflict("this cluster has a different --initial-cluster-token".to_owned()));
         }
+        let mut vacated = self.vacated.lock().await;
         self.store
             .linearizable_barrier()
             .await
@@ -71,6 +76,13 @@ impl Admission {
             return Ok(Admitted { cluster_id, members });
         }
         let predecessor = predecessor(&members, &request).map_err(conflict)?;
+        if self.store.has_auth()
+            && !has_certificate
+            && predecessor.is_none()
+            && !vacated.contains(&request.peer_urls)
+        {
+            self.check_listed(&request)?;
+        }
         match protocol::status(&request.peer_urls, self.tls.as_ref()).await {
             Ok(Status::Empty { id, .. }) if id == request.id => {}
             Ok(_) => {
@@ -90,28 +102,58 @@ impl Admission {
             return Ok(Admitted { cluster_id, members: self.store.members() });
         }
         if let Some(lost) = predecessor {
+            let in_set = |member: &&Member| {
+                known_sets.iter().any(|it| Some(it.id) == set && it.members.contains(&member.id))
+            };
+            if must_wait(members.iter().filter(in_set), lost, self.auto_join.voters_needed()) {
+                return Err(conflict("another new member must become a voter first".to_owned()));
+            }
+            if !vacated.contains(&peer_urls) {
+                vacated.push(peer_urls.clone());
+            }
             let removed = self.store.member_change(MemberChange::Remove(lost)).await;
             removed.map_err(|error| unavailable("cannot remove the member that lost its data", &error))?;
             tracing::warn!(name, member_id = %format_args!("{lost:x}"), "removed a member that lost its data");
         }
-        let member = Member { id, peer_urls, is_learner: self.adds_learners, ..Member::default() };
+        let member =
+            Member { id, peer_urls: peer_urls.clone(), is_learner: self.adds_learners, ..Member::default() };
         let added = match set {
             Some(set) if known_sets.len() > 1 => self.store.member_add_to_set(member, set).await,
             _ => self.store.member_change(MemberChange::Add(member)).await,
         };
         let members = added.map_err(|error| unavailable("cannot add a member yet", &error))?;
+        vacated.retain(|urls| *urls != peer_urls);
         tracing::info!(name, member_id = %format_args!("{id:x}"), "added a member at its own request");
         Ok(Admitted { cluster_id, members })
     }
+
+    /// Checks that this member's flags list the requester, and the other members of its replica set.
+    fn check_listed(&self, request: &JoinRequest) -> Result<(), Rejection> {
+        let mut joining = request.set.iter().flat_map(|set| &set.members).chain([&request.peer_urls]);
+        let Some(urls) = joining.find(|urls| sets::find(&self.auto_join.listed.members, urls).is_none())
+        else {
+            return Ok(());
+        };
+        let urls = urls.join(",");
+        let reason = format!(
+            "authentication is on, and {urls} is not in the running members' --initial-cluster; add it there, use peer \
+             certificates, or run `etcdctl member add NAME --learner --peer-urls={urls}` as root"
+        );
+        Err((StatusCode::FORBIDDEN, reason))
+    }
 }
 
-async fn join(State(admission): State<Admission>, body: Body) -> Result<Response, Rejection> {
+async fn join(State(admission): State<Admission>, request: Request) -> Result<Response, Rejection> {
+    // With a CA file, no TLS session starts without a certificate from it.
+    let has_certificate = request.extensions().get::<Session>().is_some()
+        && admission.tls.as_ref().is_some_and(|tls| tls.settings().trusted_ca.is_some());
+    let body = request.into_body();
     let admitted = async {
         let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await.map_err(|error| error.to_string());
         let request = body.and_then(|body| parse(&body));
-        admission
-            .admit(request.map_err(|reason| (StatusCode::BAD_REQUEST, format!("invalid request: {reason}")))?)
-            .await
+        let request =
+            request.map_err(|reason| (StatusCode::BAD_REQUEST, format!("invalid request: {reason}")))?;
+        admission.admit(request, has_certificate).await
     };
     match tokio::time::timeout(ADMISSION_TIMEOUT, admitted).await {
         Ok(admitted) => Ok(json(&admitted?)),
@@ -180,6 +222,14 @@ fn predecessor(members: &[Member], request: &JoinRequest) -> Result<Option<u64>,
     Ok(found)
 }
 
+/// Whether the removal of `lost` from the replica set of `members` would leave fewer voters than `needed`, which
+/// a learner is about to make up for.
+fn must_wait<'a>(members: impl Iterator<Item = &'a Member>, lost: u64, needed: usize) -> bool {
+    let (learners, voters): (Vec<&Member>, Vec<_>) =
+        members.filter(|it| !it.is_standby()).partition(|it| it.is_learner);
+    !learners.is_empty() && voters.len() <= needed && voters.iter().any(|voter| voter.id == lost)
+}
+
 fn unavailable(what: &str, error: &raft::Error) -> Rejection {
     (StatusCode::SERVICE_UNAVAILABLE, format!("{what}: {error}"))
 }
@@ -214,6 +264,21 @@ mod tests {
                 set: None,
             };
             assert_eq!(predecessor(&members, &request).ok(), want, "{why}");
+        }
+    }
+
+    #[test]
+    fn two_replacements_do_not_shrink_the_quorum() {
+        for (voters, learners, lost, want, why) in [
+            (5, 0, 1, false, "the first of two lost members"),
+            (4, 1, 2, true, "three voters would commit on two disks"),
+            (5, 1, 2, false, "four remain"),
+            (4, 1, 5, false, "the learner itself is lost"),
+            (4, 0, 2, false, "no other member is joining"),
+        ] {
+            let member = |id| Member { id, is_learner: id > voters, ..Member::default() };
+            let members: Vec<_> = (1..=voters + learners).map(member).collect();
+            assert_eq!(must_wait(members.iter(), lost, 4), want, "{why}");
         }
     }
 

@@ -15,6 +15,7 @@
 //! * A cluster is founded only if, at one moment, every other listed member was running and had no data.
 //! * Each process without data generates a new member ID, so a lost vote or log entry is never attributed to
 //!   it.
+//! * No client's write is accepted until the cluster has grown to [`AutoJoin::voters_needed`].
 //! * Nothing here deletes data.
 
 mod admission;
@@ -103,6 +104,11 @@ impl AutoJoin {
         std::mem::take(&mut self.recovers)
     }
 
+    /// The fewest voters whose quorum is as large as a majority of the listed members of a replica set.
+    pub(in crate::serve) fn voters_needed(&self) -> usize {
+        self.set_size.unwrap_or(self.listed.members.len()) / 2 * 2
+    }
+
     fn myself(&self) -> &Member {
         let myself = self.listed.members.iter().find(|member| member.id == self.listed.member_id);
         myself.expect("the flags were checked to list this member")
@@ -144,6 +150,18 @@ mod tests {
         match load(args.split_whitespace().map(Into::into), std::iter::empty()) {
             Ok(Invocation::Serve(config)) => AutoJoin::from_config(&config),
             _ => panic!("{args} is no configuration"),
+        }
+    }
+
+    #[test]
+    fn the_quorum_of_the_needed_voters_is_a_majority_of_the_listed_members() {
+        for (listed, flags, want) in
+            [(1, "", 0), (2, "", 2), (3, "", 2), (5, "", 4), (9, "--replication-factor=3", 2)]
+        {
+            let members: Vec<_> =
+                ('a'..).take(listed).map(|name| format!("{name}=http://{name}:1")).collect();
+            let flags = format!("--auto-join --initial-cluster={} {flags}", members.join(","));
+            assert_eq!(settings("a", &flags).unwrap().unwrap().voters_needed(), want, "{flags}");
         }
     }
 

@@ -83,6 +83,6 @@ pub(super) async fn new_members(
     listed.members.iter().zip(statuses).map(member).collect()
 }
 
-fn find<'a>(members: &'a [Member], peer_urls: &[String]) -> Option<&'a Member> {
+pub(super) fn find<'a>(members: &'a [Member], peer_urls: &[String]) -> Option<&'a Member> {
     members.iter().find(|member| Resolver::OFFLINE.is_same(&member.peer_urls, peer_urls))
 }
