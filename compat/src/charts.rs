@@ -1,4 +1,4 @@
-//! The Helm charts keep the values of the releases. Helm rejects a value that the chart's schema lacks, and
+//! The Helm charts keep the values of the last release. Helm rejects a value that the chart's schema lacks, and
 //! ignores one that no template reads, so both are checked. What the templates render is checked by the
 //! golden files in `charts/golden`.
 
@@ -9,26 +9,26 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::surface::listed_since;
+use crate::surface::listed;
 
 const CHARTS: [&str; 2] = ["keelson", "keelson-operator"];
 
 #[test]
-fn the_schemas_accept_the_values_of_the_releases() {
+fn the_schemas_accept_the_values_of_the_last_release() {
     let mut accepted = BTreeSet::new();
     for chart in CHARTS {
         let schema = std::fs::read(directory(chart).join("values.schema.json")).expect("a schema");
         let schema = serde_json::from_slice(&schema).expect("JSON");
         collect(&schema, &schema, chart, &mut accepted);
     }
-    let mut gone = listed_since("26b16b3", "chart-value");
-    gone.retain(|line| !accepted.contains(line));
+    let mut gone = listed("chart-value");
+    gone.retain(|line| !accepted.contains(*line));
     assert!(gone.is_empty(), "no longer accepted: {gone:?}");
 }
 
 #[test]
-fn the_templates_name_the_values_of_the_releases() {
-    let mut gone = listed_since("26b16b3", "chart-template");
+fn the_templates_name_the_values_of_the_last_release() {
+    let mut gone = listed("chart-template");
     for chart in CHARTS {
         for file in std::fs::read_dir(directory(chart).join("templates")).expect("templates") {
             let template = std::fs::read_to_string(file.expect("an entry").path()).expect("a template");

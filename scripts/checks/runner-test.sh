@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests that scripts/tests/run lists every system test and reports outcomes correctly, and that the links at former paths work.
+# Tests that scripts/tests/run lists every system test and reports outcomes correctly.
 # Also tests the checks of etcd's verdicts and of ignored tests, and that cluster.sh ends with its members.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -23,10 +23,6 @@ while read -r file; do
     reject "add $file to scripts/tests/list.sh"
 done < <(find scripts/tests -name '*.sh' -executable -printf '%P\n')
 expect 0 '* faults/kill-rounds' scripts/tests/run --list
-
-for link in $(find scripts -type l -name '*.sh') scripts/{compat/migrate,kube/check,operator/e2e}.sh; do
-  expect 2 "$(realpath --relative-to=. "$link")" "$link" --help
-done
 
 printf '#!/bin/sh\necho address in use >&2\nexit 1\n' >"$work/member"
 chmod +x "$work/member"

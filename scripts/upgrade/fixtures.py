@@ -1,14 +1,13 @@
 #!/usr/bin/env python3
 """Records what a release wrote and offered, for the tests in server/tests/program/releases.
 
-    scripts/upgrade/fixtures.py RELEASE BINARY [FIRST_PORT] [--only-recovered]
+    scripts/upgrade/fixtures.py RELEASE BINARY [FIRST_PORT]
 
 RELEASE is a commit and BINARY its `keelson`, with its `keelson-operator`, `keelson-load` and `simtest` in the same directory.
 Needs etcdctl 3.6 or later on the PATH and six free ports on loopback.
 Writes compat/releases/RELEASE/: each NAME.tar.gz has data or backup directories and record.txt, what the release served
-from them; surface.txt lists its subcommands, flags, routes, metrics and chart values.
+from them. compat/surface.txt lists its subcommands, flags, routes, metrics and chart values.
 With `unreleased` as RELEASE, it writes only restored.tar.gz, to compat/formats/N/ for the newest version N of BINARY.
-With --only-recovered, it writes only recovered.tar.gz, and needs no other binary of the release.
 """
 
 import base64
@@ -28,10 +27,6 @@ from pathlib import Path
 from typing import Any, Self
 
 ROOT = Path(__file__).resolve().parents[2]
-# The first release has one member, no users and no backups.
-FIRST_RELEASE = "c6e6d92"
-# The second has no compression, policies or replica sets.
-SECOND_RELEASE = "1068678"
 OTHER_BINARIES = ("keelson-operator", "keelson-load", "simtest")
 DEADLINE_SECONDS = 120
 
@@ -325,77 +320,6 @@ def chart_values(release: str, chart: str) -> set[str]:
     return lines | {f"chart-template {path}" for path, _ in values if "." in path and path.split(".")[-1] in named}
 
 
-def first_release(release: str, binary: str, port: int, out: Path) -> set[str]:
-    with Cluster(binary, port, 1) as cluster:
-        cluster.start()
-        change_keys(cluster, "compacted")
-        compacted = cluster.revision()
-        change_keys(cluster, "kept")
-        raise_alarm(cluster)
-        # A compaction starts a flush.
-        cluster.run("compaction", str(compacted))
-        wait_for(lambda: any(cluster.directory.glob("m1/*.tab")), "the flush")
-        cluster.run("del", "/a/counter")
-        record(cluster, compacted)
-        cluster.kill()
-        cluster.archive(out / "small.tar.gz", "m1")
-    with Cluster(binary, port, 1) as cluster:
-        cluster.start("--memtable-bytes=65536")
-        for tag in ("first", "second", "third"):
-            churn(cluster, tag, 16)
-            change_keys(cluster, tag)
-            compact(cluster)
-        churn(cluster, "last", 8)
-        change_keys(cluster, "compacted")
-        compacted = compact(cluster)
-        change_keys(cluster, "flushed")
-        churn(cluster, "kept", 12)
-        cluster.kill()
-        # With the default memtable nothing more is flushed.
-        cluster.start()
-        change_keys(cluster, "unflushed")
-        lines = surface(release, cluster)
-        raise_alarm(cluster)
-        record(cluster, compacted)
-        cluster.kill()
-        cluster.archive(out / "one-member.tar.gz", "m1")
-    return lines
-
-
-def second_release(release: str, binary: str, port: int, out: Path) -> set[str]:
-    def fill(cluster: Cluster, *flags: str) -> int:
-        cluster.start("--memtable-bytes=65536", "--bcrypt-cost=4", "--enable-pprof", *flags)
-        churn(cluster, "first", 10)
-        change_keys(cluster, "compacted")
-        compacted = compact(cluster)
-        change_keys(cluster, "flushed")
-        churn(cluster, "kept", 6)
-        add_users(cluster)
-        return compacted
-
-    with Cluster(binary, port, 1) as cluster:
-        compacted = fill(cluster)
-        backup = [binary, "backup", "--to=backup", f"--endpoints=127.0.0.1:{port}", *cluster.login]
-        subprocess.run(backup, cwd=cluster.directory, check=True)
-        change_keys(cluster, "latest")
-        subprocess.run(backup, cwd=cluster.directory, check=True)
-        record(cluster, compacted)
-        cluster.archive(out / "backup.tar.gz", "backup")
-        change_keys(cluster, "unflushed")
-        record(cluster, compacted)
-        lines = surface(release, cluster)
-        cluster.kill()
-        cluster.archive(out / "one-member.tar.gz", "m1")
-    with Cluster(binary, port, 3) as cluster:
-        compacted = fill(cluster, "--raft-groups=3", "--raft-boundaries=/g,/p")
-        change_keys(cluster, "unflushed")
-        record(cluster, compacted)
-        lines |= {line for line in metrics(cluster, "cluster-metric") if line.removeprefix("cluster-") not in lines}
-        cluster.kill()
-        cluster.archive(out / "three-members.tar.gz", *cluster.ports)
-    return lines
-
-
 def fill(cluster: Cluster, *flags: str) -> int:
     cluster.start("--memtable-bytes=65536", "--bcrypt-cost=4", *flags)
     train_dictionaries(cluster)
@@ -492,7 +416,7 @@ def unreleased_format(binary: str, port: int) -> None:
         cluster.archive(out / "restored.tar.gz", "m1", "unstarted")
 
 
-def later_release(release: str, binary: str, port: int, out: Path) -> set[str]:
+def record_release(release: str, binary: str, port: int, out: Path) -> set[str]:
     def further_metrics(cluster: Cluster, kind: str) -> set[str]:
         return {line for line in metrics(cluster, kind) if line.replace(kind, "metric", 1) not in lines}
 
@@ -520,11 +444,9 @@ def later_release(release: str, binary: str, port: int, out: Path) -> set[str]:
         compacted = fill_two_sets(cluster)
         lines |= further_metrics(cluster, "sets-metric")
         save(cluster, out, "two-sets", compacted)
-    if "flag keelson recover --data-dir" in lines:
-        save_recovered(binary, port, out)
-    if "flag keelson sets add-member --standby" in lines:
-        with Cluster(binary, port, 1) as cluster:
-            lines |= {line for line in save_with_standby(cluster, out) if line.removeprefix("standby-") not in lines}
+    save_recovered(binary, port, out)
+    with Cluster(binary, port, 1) as cluster:
+        lines |= {line for line in save_with_standby(cluster, out) if line.removeprefix("standby-") not in lines}
     with Cluster(binary, port, 3) as cluster:
         compacted = fill(cluster, "--raft-groups=3", "--raft-boundaries=/g,/p")
         lines |= further_metrics(cluster, "cluster-metric")
@@ -535,7 +457,7 @@ def later_release(release: str, binary: str, port: int, out: Path) -> set[str]:
 
 
 def main() -> None:
-    words = [word for word in sys.argv if word != "--only-recovered"]
+    words = sys.argv
     if len(words) not in (3, 4):
         sys.exit(__doc__)
     release, binary, port = words[1], str(Path(words[2]).resolve()), int((words + ["15500"])[3])
@@ -546,11 +468,8 @@ def main() -> None:
         sys.exit(f"{release} is not a commit of this repository")
     out = ROOT / "compat" / "releases" / release
     out.mkdir(parents=True, exist_ok=True)
-    if words != sys.argv:
-        save_recovered(binary, port, out)
-        return
-    lines = {FIRST_RELEASE: first_release, SECOND_RELEASE: second_release}.get(release, later_release)(release, binary, port, out)
-    (out / "surface.txt").write_text("\n".join(sorted(lines)) + "\n")
+    lines = record_release(release, binary, port, out)
+    (ROOT / "compat" / "surface.txt").write_text("\n".join(sorted(lines)) + "\n")
 
 
 if __name__ == "__main__":

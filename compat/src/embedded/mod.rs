@@ -6,7 +6,7 @@ mod fixture;
 
 use engine::{Db, DbOptions};
 
-use crate::surface::release_file;
+use crate::release_file;
 
 #[test]
 fn a_store_with_keyspaces_opens_and_continues() {

@@ -121,7 +121,7 @@ async fn a_wrong_checksum_of_a_value_fails_the_check_like_the_restore() {
 
 #[test]
 fn a_corrupt_copy_by_26ac069_is_named_and_replaced() {
-    let (place, archive) = (Place::new(), compat::surface::release_file("26ac069", "corrupt-backups.tar.gz"));
+    let (place, archive) = (Place::new(), compat::release_file("26ac069", "corrupt-backups.tar.gz"));
     compat::archive::unpack(archive, place.path("."));
     expect(place.run("check encrypted"), Ok("pass --identity to verify"));
     let (_member, address) = start(&place, &[]);

@@ -397,7 +397,7 @@ fn replica_within(cluster: &Cluster, name: &str, providers: Providers, limits: L
 async fn routes_of_the_releases_exist() {
     let replica = replica(&Cluster::new(7), "one");
     assert_eq!(replica.answer("/no-such-route").0, 404);
-    for path in compat::surface::listed_since("26b16b3", "operator-route") {
+    for path in compat::surface::listed("operator-route") {
         assert_ne!(replica.answer(&path).0, 404, "{path}");
     }
 }

@@ -115,9 +115,9 @@ fn directories_that_a_command_or_a_release_has_written() {
         let dir = hosts.dir(0);
         assert_scrubbed(&mut hosts, 0, &dir, command);
     }
-    for release in compat::surface::RELEASES {
+    for release in compat::RELEASES {
         let mut hosts = Hosts::new(SHARED_FLAGS);
-        compat::archive::unpack(compat::surface::release_file(release, "one-member.tar.gz"), hosts.root());
+        compat::archive::unpack(compat::release_file(release, "one-member.tar.gz"), hosts.root());
         let dir = hosts.dir(0);
         std::fs::rename(hosts.dir(1), &dir).unwrap();
         // The first start may convert the directory.

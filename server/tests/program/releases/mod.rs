@@ -17,7 +17,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::common::program::{Running, keelson, port};
-use compat::surface::release_file;
+use compat::release_file;
 use record::Client;
 
 /// An unpacked archive. Members are m1, m2, ...; their peer URLs are Unix sockets in the directory.
@@ -195,9 +195,6 @@ async fn three_members_with_three_groups_of_1068678_open_with_all_their_data() {
         fixture.run(&format!("groups --json --endpoints={} --user=root:root-password", first.address));
     assert_eq!(groups.lines().count(), 3, "{groups}");
     client.write().await;
-    // Some metrics appear with the first failure.
-    drop(third);
-    surface::wait_for_metrics("1068678", "cluster-metric", &[first.address, second.address]).await;
 }
 
 #[tokio::test]

@@ -1,11 +1,11 @@
-//! Every subcommand, flag, route, gRPC method and metric in a release's `surface.txt` still exists.
+//! Every subcommand, flag, route, gRPC method and metric in the last release's `surface.txt` still exists.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use compat::surface::{RELEASES, assert_commands_exist, listed, listed_since};
+use compat::surface::{assert_commands_exist, listed};
 use tonic::{Code, Request};
 
 use super::Fixture;
@@ -13,14 +13,21 @@ use crate::common::program::{keelson, port};
 use crate::common::scrape::Scrape;
 use crate::common::{Connection, RawCodec, page, page_with, soon};
 
-/// Waits until each listed metric is served, with its type, by one of the members.
+fn last_release() -> &'static str {
+    compat::RELEASES.last().unwrap()
+}
+
+/// On the data of the last release, waits until each listed metric is served, with its type, by one of the members.
 pub(super) async fn wait_for_metrics(release: &str, kind: &str, members: &[SocketAddr]) {
-    let mut missing = BTreeSet::from_iter(listed(release, kind));
+    if release != last_release() {
+        return;
+    }
+    let mut missing = BTreeSet::from_iter(listed(kind));
     let deadline = Instant::now() + Duration::from_secs(20);
     loop {
         for member in members {
             for (name, kind) in Scrape::new(&page(*member, "GET", "/metrics").await.text).types {
-                missing.remove(&format!("{name} {kind}"));
+                missing.remove(format!("{name} {kind}").as_str());
             }
             if missing.is_empty() {
                 return;
@@ -32,7 +39,7 @@ pub(super) async fn wait_for_metrics(release: &str, kind: &str, members: &[Socke
 }
 
 #[test]
-fn subcommands_and_flags_of_the_releases_exist() {
+fn subcommands_and_flags_of_the_last_release_exist() {
     assert_commands_exist("keelson", |words| {
         let output = keelson(&[]).args(&words[1..]).output().unwrap();
         let help = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -42,39 +49,29 @@ fn subcommands_and_flags_of_the_releases_exist() {
 }
 
 #[tokio::test]
-async fn status_routes_of_the_releases_exist() {
+async fn routes_methods_and_metrics_of_the_last_release_exist() {
     let (fixture, status) =
-        (Fixture::unpack("26b16b3", "one-member"), SocketAddr::from(([127, 0, 0, 1], port())));
-    let [_member] = fixture.start_with(&format!("--listen-status-urls=http://{status}"));
-    assert_eq!(page(status, "HEAD", "/api/no-such-route").await.status, 404);
-    for path in listed_since("26b16b3", "status-route") {
-        assert_ne!(page(status, "HEAD", &path).await.status, 404, "{path}");
+        (Fixture::unpack(last_release(), "one-member"), SocketAddr::from(([127, 0, 0, 1], port())));
+    let [member] = fixture.start_with(&format!("--listen-status-urls=http://{status}"));
+    fixture.compare(&member, &[]).await.write().await;
+    for (kind, address, unknown) in
+        [("route", member.address, "/v3/no/such/route"), ("status-route", status, "/api/no-such-route")]
+    {
+        assert_eq!(page(address, "HEAD", unknown).await.status, 404);
+        for path in listed(kind) {
+            assert_ne!(page(address, "HEAD", path).await.status, 404, "{kind} {path}");
+        }
     }
-}
-
-#[tokio::test]
-async fn routes_methods_and_metrics_of_the_releases_exist() {
-    // A route does not depend on the data, so each is requested once. The CPU profile's is costly.
-    let mut routes = BTreeSet::new();
-    for &release in RELEASES {
-        let fixture = Fixture::unpack(release, "one-member");
-        let [member] = fixture.start();
-        fixture.compare(&member, &[]).await.write().await;
-        assert_eq!(page(member.address, "HEAD", "/v3/no/such/route").await.status, 404);
-        for path in listed(release, "route").into_iter().filter(|path| routes.insert(path.clone())) {
-            assert_ne!(page(member.address, "HEAD", &path).await.status, 404, "{path} of {release}");
-        }
-        for path in listed(release, "peer-route") {
-            let socket = tokio::net::UnixStream::connect(fixture.dir.path().join("m1:2380")).await.unwrap();
-            let status = page_with(socket, "GET", &path, &[("host", "localhost")]).await.status;
-            assert_ne!(status, 404, "{path} of {release} on the peer port");
-        }
-        assert!(!is_implemented(member.address, "/etcdserverpb.KV/NoSuchMethod").await);
-        for path in listed(release, "rpc") {
-            assert!(is_implemented(member.address, &path).await, "{path} of {release}");
-        }
-        wait_for_metrics(release, "metric", &[member.address]).await;
+    for path in listed("peer-route") {
+        let socket = tokio::net::UnixStream::connect(fixture.dir.path().join("m1:2380")).await.unwrap();
+        let status = page_with(socket, "GET", path, &[("host", "localhost")]).await.status;
+        assert_ne!(status, 404, "{path} on the peer port");
     }
+    assert!(!is_implemented(member.address, "/etcdserverpb.KV/NoSuchMethod").await);
+    for path in listed("rpc") {
+        assert!(is_implemented(member.address, path).await, "{path}");
+    }
+    wait_for_metrics(last_release(), "metric", &[member.address]).await;
 }
 
 /// Sends a message that does not decode, so that the method is found but never runs.

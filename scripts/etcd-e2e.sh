@@ -1,1 +1,0 @@
-tests/etcd-e2e.sh

@@ -1,1 +1,0 @@
-tests/etcd-suite.sh

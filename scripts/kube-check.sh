@@ -1,1 +1,0 @@
-tests/kube/check.sh

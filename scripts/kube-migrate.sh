@@ -1,1 +1,0 @@
-tests/kube/migrate.sh

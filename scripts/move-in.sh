@@ -1,1 +1,0 @@
-tests/compat/move-in.sh

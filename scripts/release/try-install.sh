@@ -1,1 +1,0 @@
-../tests/try-install.sh
