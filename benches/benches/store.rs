@@ -58,17 +58,22 @@ async fn open() -> Store {
             work.notified().await;
         }
     });
-    let store =
-        Store::open(opened, config(), Arc::new(move || wake.notify_one()), move |committer, mut reads| {
+    let store = Store::open(
+        opened,
+        config(),
+        Vec::new(),
+        Arc::new(move || wake.notify_one()),
+        move |committer, mut reads| {
             sender.send(committer).expect("a task waits for it");
             tokio::spawn(async move {
                 while let Some(read) = reads.next().await {
                     read.run();
                 }
             });
-        })
-        .await
-        .expect("an empty store");
+        },
+    )
+    .await
+    .expect("an empty store");
     store.joined().await.expect("it leads alone");
     let maintained = store.clone();
     tokio::spawn(async move {

@@ -527,7 +527,8 @@ impl Engine {
     }
 
     /// Whether a flush is due or in progress.
-    pub(crate) fn is_flush_pending(&self) -> bool {
+    #[must_use]
+    pub fn is_flush_pending(&self) -> bool {
         self.wants_flush() || self.frozen.lock().is_some()
     }
 

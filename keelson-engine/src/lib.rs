@@ -106,13 +106,3 @@ pub use self::{
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
-
-/// Public only for the workspace's other crates. This module is no interface: any release may change it.
-#[doc(hidden)]
-pub mod internal {
-    /// Whether a flush is due or in progress.
-    #[must_use]
-    pub fn is_flush_pending(engine: &crate::Engine) -> bool {
-        engine.is_flush_pending()
-    }
-}

@@ -119,7 +119,7 @@ fn each_way_of_importing_upward_is_detected() {
         ("state", "use crate::{types::Error, watch::Hub};", true, "in a list"),
         ("state", "    use super::super::super::watch::Hub;", true, "a relative path"),
         ("state", "use tokio::time::Instant;", true, "a clock in the pure state"),
-        ("eval", "use raft_base::internal::local::Identity;", true, "through a lower crate"),
+        ("eval", "use raft_base::local::Identity;", true, "through a lower crate"),
         ("leader", "use openraft::Raft;", true, "openraft outside consensus"),
         ("consensus", "use openraft::Raft;", false, "openraft in consensus"),
     ] {

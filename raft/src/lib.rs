@@ -34,13 +34,13 @@ mod transfer;
 mod types;
 mod watch;
 
-use raft_base::internal::{local, replica, state};
-use raft_replication::internal::{consensus, transport};
+use raft_base::{local, replica, state};
+use raft_replication::{consensus, transport};
 
 pub use accounting::{Registration, Trace};
 pub use admission::{MemoryCharge, Urgency};
 pub use cluster::{MemberState, MemberStateError};
-pub use consensus::{Committer, LogRead, LogReads};
+pub use consensus::{Committer, EntryKind, LogRead, LogReads};
 pub use local::{
     Division, Identity, MemberRules, Origin, StoreConfig, check_member_files, has_same_flags, is_store_file,
     record_force_flag, set_disagreement, was_recovered_from,
@@ -49,24 +49,20 @@ pub use read::{
     GrantedLease, HistoryRead, PastChange, Piece, RangePieces, RangeRead, RowSize, StoredRow, StoredRows,
     WholeRead,
 };
-#[allow(deprecated, reason = "exported for users of the first release")]
-pub use read::{RangeChunk, RangeStream};
 pub use replica::DiskReader;
-pub use state::{Policies, Predecessor, is_fork_id};
+pub use state::{Note, Policies, Predecessor, is_fork_id};
 pub use store::{MemberVersion, Metrics, Store};
 pub use transfer::{
     Archive, Asker, Clocks, Deletion, FinishOptions, Import, ImportTail, ImportedChange, LoggedRequest,
     PeerSurvey, Rebuild, RebuildPort, RecoverOptions, Recovered, Recovery, RevisionAt, Salvage, Salvaged,
     StoppedMember, Survivors, Unstarted, cancel_rebuild, diverged_store, format1, has_complete_copy,
-    is_force_outdated, join, join_with_urls, mark_corrupt, partial_set, renew_damaged, unfinished,
+    mark_corrupt, partial_set, unfinished,
 };
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{
     Budget, Build, Bump, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberDates, Monitor, Past,
     Result, Spawner, Task, activity, auth, is_standby, policy, ranges, request, sets, space,
 };
-#[allow(deprecated, reason = "exported for users of the first release")]
-pub use watch::SharedEncoding;
 pub use watch::{
     Event, EventPieces, Events, SharedEvents, WatchAnswer, WatchCreate, WatchQuota, WatchStream,
 };
@@ -76,17 +72,4 @@ pub use watch::{
 /// LAYOUT: one line of JSON, then one line with the CRC-32 of the first, as 8 hexadecimal digits.
 pub mod sealed_json {
     pub use crate::local::sealed_json::{BYTES_MAX, decode, encode, load, store};
-}
-
-/// Public only for the workspace's other crates. This module is no interface: any release may change it.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::consensus::EntryKind;
-    pub use crate::state::Note;
-
-    /// The raft groups whose leadership this member is transferring.
-    #[must_use]
-    pub fn transferring_groups(store: &crate::Store) -> Vec<u32> {
-        store.transferring_groups()
-    }
 }

@@ -197,7 +197,9 @@ async fn connect(stop: &FlagPole) -> BufReader<DuplexStream> {
             tokio::spawn(member.client_port().serve(accepted));
             Ok(async {})
         };
-        live(Start { settings: &settings, disk, seed: 1, host, stop }, serve).await.expect("the member runs");
+        live(Start { settings: &settings, disk, seed: 1, host, force: false, stop }, drop, serve)
+            .await
+            .expect("the member runs");
     });
     let mut preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
     // A window of 1 GiB for each stream.

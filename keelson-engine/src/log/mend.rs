@@ -20,12 +20,6 @@ impl Log {
         self.state.lock().segment_in(name)
     }
 
-    /// Evicts all durable entries from the in-memory tail, so that later reads come from the disk.
-    pub fn evict_tail(&self) {
-        let (mut dropped, durable) = (Vec::new(), self.durable().0);
-        self.state.lock().tail.evict(0, durable, &mut dropped);
-    }
-
     /// Rebuilds a corrupt segment header from the segment's first frame. Returns `false` if that frame is
     /// corrupt too. Durable on return.
     ///

@@ -7,20 +7,9 @@
 
 #![allow(missing_docs, reason = "most `pub` items are internal")]
 
-mod consensus;
+pub mod consensus;
 #[cfg(test)]
 mod golden;
-mod transport;
+pub mod transport;
 
-use raft_base::internal::{local, replica, state, types};
-
-/// Public only for the workspace's other crates. This module is no interface: any release may change it.
-#[doc(hidden)]
-pub mod internal {
-    pub mod consensus {
-        pub use crate::consensus::*;
-    }
-    pub mod transport {
-        pub use crate::transport::*;
-    }
-}
+use raft_base::{local, replica, state, types};

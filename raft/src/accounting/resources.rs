@@ -1,7 +1,7 @@
 //! Keeps running totals of writes by Kubernetes resource, for metrics. The first [`RESOURCES_MAX`] resources
 //! are counted by name, and all further ones together as `other`.
 
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::prefix::resource_of;
 use crate::types::activity::{NAME_BYTES_MAX, ResourceWrites};

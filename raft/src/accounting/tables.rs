@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::prefix::row_of;
 use super::trace::Record;

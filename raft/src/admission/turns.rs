@@ -262,6 +262,7 @@ impl Pacer {
     }
 
     /// A pacer that never waits.
+    #[cfg(test)]
     pub(crate) fn unlimited() -> Pacer {
         let turns =
             Turns { state: Mutex::new(State { is_closed: true, ..State::default() }), ..Turns::default() };

@@ -16,7 +16,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::time::Instant;
 
 use super::leaders::ReachabilityProbe;

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use engine::Engine;
 use futures_util::future::join_all;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::router::Router;
 use crate::consensus::GroupSet;

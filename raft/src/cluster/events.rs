@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use engine::log::GroupId;
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::set_events;
 use crate::consensus::GroupSet;

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use sorted::internal::{DynSort as _, VecMap};
+use sorted::{DynSort as _, VecMap};
 use tokio::time::{sleep, timeout};
 
 use super::leaders::ReachabilityProbe;

@@ -15,7 +15,7 @@ use engine::log::GroupId;
 use futures_util::StreamExt as _;
 use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::time::{Instant, sleep_until};
 
 use crate::leader::ToGroups;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use engine::batch::Decoder;
 use engine::{Engine, Holder};
-use sorted::internal::VecSet;
+use sorted::VecSet;
 use tokio::time::Instant;
 
 use super::router::Router;

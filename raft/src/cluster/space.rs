@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::{Engine, Saving};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::time::Instant;
 
 use super::router::Router;

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::time::{Instant, sleep};
 
 use super::leaders::ReachabilityProbe;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::Engine;
-use sorted::internal::VecSet;
+use sorted::VecSet;
 
 use crate::local::StoreConfig;
 use crate::replica::{AppliedState, Availability, Participation, size_for_quota};

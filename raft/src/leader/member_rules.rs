@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use crate::consensus::Progress;
 use crate::local::MemberRules;

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use engine::log::GroupId;
 use parking_lot::RwLock;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::sync::mpsc;
 
 use super::inbox::Queue;

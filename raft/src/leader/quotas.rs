@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use engine::batch::{Change, Op};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use crate::eval::{Changed, Outcome, Touched};
 use crate::replica::{Shares, Size, Usage};

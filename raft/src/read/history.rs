@@ -103,7 +103,7 @@ impl HistoryRead {
 
     /// Opens the history up to `revision` from the local index; may block on the disk. `None` if other replica sets
     /// hold part of the history.
-    pub(crate) fn of_one_set(
+    fn of_one_set(
         engine: &Arc<Engine>,
         applied: &AppliedState,
         pacer: &Pacer,

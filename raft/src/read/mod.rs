@@ -1,7 +1,6 @@
 //! Incremental reads of ranges and history, which never hold a whole response or all its keys in memory.
 //!
-//! * `pieces` reads a range in chunks, and can compute the total length before the first is sent. `chunks` is
-//!   its deprecated interface.
+//! * `pieces` reads a range in chunks, and can compute the total length before the first is sent.
 //! * `cursor` tracks the keys that a range read has yet to scan.
 //! * `cold` reads ahead for a range read that has missed the page cache.
 //! * `stored` holds key-value pairs whose values are still compressed.
@@ -14,7 +13,6 @@
 //! INVARIANT: a range read pins no files between steps. Each step checks the compaction revision, and a read
 //! whose revision was compacted meanwhile ends with [`crate::Error::Compacted`].
 
-mod chunks;
 mod cold;
 mod cursor;
 mod history;
@@ -25,8 +23,6 @@ mod space;
 mod stored;
 mod whole;
 
-#[allow(deprecated, reason = "exported for users of the first release")]
-pub use chunks::{RangeChunk, RangeStream};
 pub use history::{HistoryRead, PastChange};
 pub(crate) use history::{STEP_VERSIONS, next_rows, past_change};
 pub(crate) use key_history::{key_history, revision_time_ms};

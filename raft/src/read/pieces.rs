@@ -10,7 +10,6 @@ use std::vec;
 
 use engine::PinTime;
 use engine::compression::StoredValue;
-use futures_util::FutureExt as _;
 
 use super::cold::{self, Limits, Loaded, value_of};
 use super::cursor::Cursor;
@@ -245,13 +244,6 @@ impl RangePieces {
             more = add(&rows);
         }
         Ok((sum, more))
-    }
-
-    /// Reads all rows up to the end set by `cut`, on this thread and without pacing. `None` if the read would
-    /// have to wait for another replica set.
-    pub(super) fn next_now(&mut self) -> Option<Result<Piece>> {
-        (self.pacer, self.disk) = (Pacer::unlimited(), DiskReads::default());
-        if self.cursor.is_local() { self.next(usize::MAX).now_or_never() } else { None }
     }
 
     /// Appends wanted rows to `out` until they have `bytes_max` bytes; scans `keys` more keys if none is

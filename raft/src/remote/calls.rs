@@ -9,7 +9,7 @@ use bytes::Bytes;
 use engine::log::GroupId;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::time::Instant;
 
 use super::Remote;

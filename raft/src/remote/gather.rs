@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::{Direction, KeyRange};
 use futures_util::future::try_join_all;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::Remote;
 use super::query::{Found, Page, Query, Subject};

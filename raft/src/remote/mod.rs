@@ -28,7 +28,7 @@ use std::time::Duration;
 use engine::Engine;
 use engine::log::GroupId;
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 pub(crate) use calls::forwarded_result;
 pub use member_state::{MemberState, MemberStateError};

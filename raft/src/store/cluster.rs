@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::KeyRange;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::time::Instant;
 
 use super::Store;

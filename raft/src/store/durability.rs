@@ -1,7 +1,7 @@
 //! Keeps this member from accepting writes that would be less durable than its clients expect.
 //!
-//! A CLUSTER THAT IS FORMING. A cluster that grows from one member commits with a quorum of its present voters.
-//! Writes wait until that quorum is as large as a majority of the members that the operator has listed. The wait
+//! A CLUSTER THAT IS FORMING. A cluster that grows from one member commits with a quorum of its present voters,
+//! and may not survive the loss of one. Writes wait until it has as many as the operator has listed. The wait
 //! ends once for each store, so a cluster that shrinks later, or whose list grows first, keeps serving.
 //!
 //! MISSING FILES. Writes to an open file succeed even after it was deleted. So the owner of the store has it check

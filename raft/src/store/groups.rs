@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::KeyRange;
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::Store;
 use crate::consensus::Group;

@@ -108,19 +108,6 @@ impl Store {
         self.range_read(request).await
     }
 
-    /// Opens a range that is read in chunks, all at one revision.
-    ///
-    /// # Errors
-    /// As [`Store::range_stream`].
-    #[deprecated(note = "use `Store::range_stream`")]
-    #[allow(deprecated, reason = "it returns the deprecated type")]
-    pub async fn range_chunks(&self, request: Range) -> Result<crate::read::RangeStream> {
-        Ok(crate::read::RangeStream::new(
-            self.range_stream(request).await?,
-            self.parts.config.max_request_bytes,
-        ))
-    }
-
     /// Whether `range` is a long read that needs all its rows in memory at once. Costs a key count. A caller that also serves other
     /// requests should run such a read on another thread.
     #[must_use]

@@ -28,13 +28,8 @@ impl Store {
 
     /// Serves a connection from another member's [`crate::Dialer`] until it closes. Call it in the home
     /// shard's runtime; a connection for a group other than home is handed over to that group's shard.
-    pub async fn serve_peer(&self, connection: impl Connection) {
-        self.serve_peer_with(connection, || {}).await;
-    }
-
-    /// Serves a peer connection like [`Store::serve_peer`], and calls `admitted` once the handshake has shown
-    /// that the peer belongs to this cluster.
-    pub async fn serve_peer_with(&self, connection: impl Connection, admitted: impl FnOnce()) {
+    /// `admitted` is called once the handshake has shown that the peer belongs to this cluster.
+    pub async fn serve_peer(&self, connection: impl Connection, admitted: impl FnOnce()) {
         let Some(connection) = self.parts.peer_service.admit(Box::new(connection)).await else { return };
         admitted();
         match self.parts.group_shards.for_connection(connection.group) {
@@ -87,7 +82,7 @@ impl Store {
         })
     }
 
-    /// Marks the data directory `disk`, so that [`crate::join`] replaces the store. Call it after
+    /// Marks the data directory `disk`, so that [`crate::Rebuild`] replaces the store. Call it after
     /// [`Store::shutdown`] if the store failed with [`Error::Behind`] or [`Error::Damaged`].
     ///
     /// # Errors

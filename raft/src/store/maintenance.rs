@@ -119,23 +119,6 @@ impl Store {
         HistoryRead::open(&self.parts.histories, &self.pacer(Method::Snapshot), revision).await
     }
 
-    /// Opens the history up to `revision` without waiting: the synchronous form of [`Store::open_history`],
-    /// for a cluster with one replica set.
-    ///
-    /// # Errors
-    /// As [`Store::open_history`]; [`crate::Error::SetChange`] if the cluster has several sets.
-    pub fn history_read(&self, revision: i64) -> Result<HistoryRead> {
-        self.check_complete()?;
-        self.check_root()?;
-        let pacer = self.pacer(Method::Snapshot);
-        HistoryRead::of_one_set(&self.parts.engine, &self.parts.applied, &pacer, revision).unwrap_or_else(
-            || {
-                let text = "the history is spread over several replica sets; use Store::open_history";
-                Err(crate::types::Error::SetChange(text.to_owned()))
-            },
-        )
-    }
-
     /// Opens this member's state, and the history of all replica sets up to it, for a snapshot. With a
     /// quorum, the snapshot includes every write that was acknowledged before this call. Without one, it has
     /// this member's data after a bounded wait, and a warning is logged.

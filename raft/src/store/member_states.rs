@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::Store;
 use crate::cluster::{MemberState, MemberStateError};

@@ -64,7 +64,7 @@ use crate::transport::{Links, Relays};
 use crate::types::auth::Caller;
 use crate::types::policy::{Client, Method};
 use crate::types::request::At;
-use crate::types::{Command, Counters, Error, Response, Result, spawn};
+use crate::types::{Command, Counters, Error, Response, Result};
 use crate::watch::{Hub, Owner, Sources, WatchStream};
 use group_shards::GroupShards;
 
@@ -146,15 +146,6 @@ impl Store {
         let (sources, remote) = (Arc::clone(watch_sources), remote.for_clients(number));
         let (shard, task) = add_shard(group_shards, relays, sources, remote, position);
         (Store { shard, ..self.clone() }, task)
-    }
-
-    /// Adds a shard, spawns its task on the caller's runtime, and returns its handle.
-    #[deprecated(note = "use `Store::new_shard`")]
-    #[must_use]
-    pub fn on_this_shard(&self) -> Store {
-        let (store, task) = self.new_shard();
-        spawn(task);
-        store
     }
 
     /// A stream for watchers, to be used by one task of this shard.

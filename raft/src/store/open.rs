@@ -7,7 +7,7 @@ use std::time::Duration;
 use engine::log::GroupId;
 use engine::{Engine, Opened};
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::tasks::{Evaluators, spawn_until_stopped, start_cluster_tasks};
 use super::{GroupShards, Parts, Shard, Store, add_shard};
@@ -44,6 +44,10 @@ impl Store {
     /// `keep` receives the work that blocks on the disk. The owner of the [`Committer`] calls its step
     /// whenever `wake` is called, and the owner of the [`LogReads`] runs them as they arrive.
     ///
+    /// The raft groups other than home run on the shards of `spawners`, if there are any, round-robin: each with
+    /// its raft instance, its evaluator and its peer connections. Those shards also receive forwarded writes, and
+    /// share the work of compression. A connection must therefore be usable from their runtimes.
+    ///
     /// Opening needs no other member; [`Store::joined`] tells when the store can serve.
     ///
     /// # Errors
@@ -51,22 +55,6 @@ impl Store {
     /// their format version is too high. [`crate::Error::Damaged`] if the log is corrupt: the directory is
     /// then [`crate::unfinished`].
     pub async fn open(
-        opened: Opened,
-        config: StoreConfig,
-        wake: Arc<dyn Fn() + Send + Sync>,
-        keep: impl FnOnce(Arc<Committer>, LogReads),
-    ) -> Result<Store> {
-        Store::open_with_spawners(opened, config, Vec::new(), wake, keep).await
-    }
-
-    /// As [`Store::open`], but the raft groups other than home run on the shards of `spawners`, round-robin:
-    /// each with its raft instance, its evaluator and its peer connections. Those shards also receive
-    /// forwarded writes, and share the work of compression. A connection must therefore be usable from their
-    /// runtimes.
-    ///
-    /// # Errors
-    /// As [`Store::open`].
-    pub async fn open_with_spawners(
         opened: Opened,
         config: StoreConfig,
         spawners: Vec<Spawner>,

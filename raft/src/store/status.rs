@@ -124,7 +124,9 @@ impl Store {
         self.parts.groups.all().iter().map(|group| (group.id(), group.status().committed)).collect()
     }
 
-    pub(crate) fn transferring_groups(&self) -> Vec<u32> {
+    /// The raft groups whose leadership this member is transferring.
+    #[must_use]
+    pub fn transferring_groups(&self) -> Vec<u32> {
         self.parts.groups.all().iter().filter(|it| it.is_handing_over()).map(|it| it.id()).collect()
     }
 

@@ -60,7 +60,7 @@ async fn alone() -> Store {
             }
         });
     };
-    let store = Store::open(opened, config, Arc::new(move || wake.notify_one()), keep).await;
+    let store = Store::open(opened, config, Vec::new(), Arc::new(move || wake.notify_one()), keep).await;
     let store = store.expect("it opens");
     store.joined().await.expect("it serves");
     store

@@ -26,7 +26,7 @@ pub use import::{Asker, FinishOptions, Import, ImportTail, ImportedChange, Logge
 pub(crate) use install::{ImageSource, Piece, Want, fetch, give_up, release_promises};
 pub use install::{
     PeerSurvey, Rebuild, RebuildPort, StoppedMember, cancel_rebuild, diverged_store, has_complete_copy,
-    is_force_outdated, join, join_with_urls, mark_corrupt, renew_damaged, unfinished,
+    mark_corrupt, unfinished,
 };
 pub(crate) use repair::Repairer;
 pub use salvage::{Salvage, Salvaged};

@@ -4,7 +4,7 @@
 //! Its JSON form is what operators write and what the log holds. Every field is optional; one that is left
 //! out has its default.
 
-pub use raft_base::internal::types::policy::{
+pub use raft_base::types::policy::{
     CONDITIONS_MAX, Class, Client, Keys, Kubernetes, Method, POLICY_BYTES_MAX, Policy, QUOTAS_MAX, Quota,
     QuotaUsage, RULES_MAX, RateLimit, Rule, WEIGHT_MAX, Weights,
 };

@@ -8,11 +8,11 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub use raft_base::internal::types::ranges::{
+pub use raft_base::types::ranges::{
     BoundaryRule, PREFIX_BYTES_MAX, Pin, RANGES_MAX, RULES_MAX, RangeAction, RangePolicy, SECONDS_MAX,
     SEGMENTS_MAX, WINDOW_SECONDS_MAX,
 };
-pub(crate) use raft_base::internal::types::ranges::{Quoted, Step};
+pub(crate) use raft_base::types::ranges::{Quoted, Step};
 
 /// The size and load of a range, as one member measures them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

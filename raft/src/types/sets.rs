@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 
-pub use raft_base::internal::types::sets::{FIRST_SET, MovePace, SET_SIZES, SetId};
-pub(crate) use raft_base::internal::types::sets::{SentRow, SetCommand};
+pub use raft_base::types::sets::{FIRST_SET, MovePace, SET_SIZES, SetId};
+pub(crate) use raft_base::types::sets::{SentRow, SetCommand};
 
 /// The replica sets of a cluster, and the moves between them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
-pub use raft_base::internal::types::Resource;
+pub use raft_base::types::Resource;
 
 /// Maximum number of rows in a usage table, and of versions in a key history. A larger limit is clamped to
 /// it.

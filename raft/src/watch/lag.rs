@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 
 use engine::KeyRange;
 use parking_lot::Mutex;
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::STEP_WATCHERS;
 use super::hub::Hub;

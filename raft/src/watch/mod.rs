@@ -31,7 +31,6 @@
 //! * All changes of one revision are in one answer, unless the watcher asked for fragments.
 
 mod delivery;
-mod encoding;
 mod events;
 mod history;
 mod hub;
@@ -49,8 +48,6 @@ mod quota;
 mod sources;
 mod stream;
 
-#[allow(deprecated, reason = "exported for users of the first release")]
-pub use encoding::SharedEncoding;
 pub use events::{Event, Events, SharedEvents};
 pub(crate) use hub::Hub;
 pub(crate) use lag::{Lag, Owner};

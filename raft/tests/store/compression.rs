@@ -236,7 +236,7 @@ async fn corrupt_values_and_dictionaries_are_repaired() {
     disk.remove(&file).unwrap();
     let reason = engine::Engine::open(Arc::new(disk), small()).unwrap_err();
     assert!(reason.to_string().contains(&file), "{reason}");
-    assert_eq!(cluster.renew(2, &reason).await, Ok(true));
+    assert_eq!(raft::mark_corrupt(&cluster.disks[1], &reason), Ok(true));
     cluster.join(2).await;
     cluster.joined(2).await;
     assert_readable(cluster.store(2), "b").await;

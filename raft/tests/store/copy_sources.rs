@@ -5,7 +5,7 @@ use std::time::Duration;
 use engine::disk::Disk as _;
 use raft::Division;
 use raft::request::TxnOp;
-use sorted::internal::moved_entries;
+use sorted::moved_entries;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::cluster::{Cluster, slot};

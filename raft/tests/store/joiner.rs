@@ -26,7 +26,8 @@ async fn an_unreachable_peer_is_logged_once_and_found_at_its_listed_url() {
     let listed = [Member { name: "m1".to_owned(), peer_urls: vec![MOVED.to_owned()], ..Member::default() }];
     let (disk, identity) = (Arc::new(cluster.disks[1].clone()), cluster.identity(id));
     let copy =
-        raft::join_with_urls(disk, cluster.options.clone(), &identity, cluster.dialer(id), 1000, &listed);
+        raft::Rebuild::open(disk, cluster.options.clone(), &identity, cluster.dialer(id), 1000, &listed);
+    let copy = async { copy.await?.run().await };
     assert_eq!(timeout(MINUTE, copy).await, Ok(Ok(())));
 }
 

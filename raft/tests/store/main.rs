@@ -15,7 +15,6 @@ mod compression;
 mod consensus;
 mod copy_sources;
 mod cuts;
-mod deprecated;
 mod discard;
 mod distance;
 mod erasure;

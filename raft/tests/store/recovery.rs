@@ -123,7 +123,7 @@ async fn a_member_fails_closed_until_a_leader_confirms_the_end_of_its_log() {
         assert_eq!(local(store).await, Err(Error::Unconfirmed), "{why}");
         assert_eq!(store.asked_by(Caller::Nobody).check_root(), Err(Error::Unconfirmed), "{why}");
         assert_eq!(store.whole_read().await.map(drop), Err(Error::Unconfirmed), "{why}");
-        assert_eq!(store.history_read(0).map(drop), Err(Error::Unconfirmed), "{why}");
+        assert_eq!(store.open_history(0).await.map(drop), Err(Error::Unconfirmed), "{why}");
         assert_eq!(store.flush().await, Err(Error::Unconfirmed), "{why}");
         cluster.open(1).await;
         cluster.joined(2).await;

@@ -231,7 +231,7 @@ async fn a_store_that_cannot_be_opened_is_rebuilt_without_a_leader() {
     let reason = engine::Engine::open(std::sync::Arc::new(disk), small()).expect_err("it is damaged");
     let other = id % 3 + 1;
     cluster.kill(other).await;
-    assert_eq!(cluster.renew(id, &reason).await, Ok(true));
+    assert_eq!(raft::mark_corrupt(&cluster.disks[id as usize - 1], &reason), Ok(true));
     cluster.join(id).await;
     cluster.joined(id).await;
     assert_eq!(read(cluster.store(id), 299).await.as_deref(), Ok(&*value(299)));

@@ -74,7 +74,10 @@ fn held() -> StoreConfig {
 /// Why a member that allows only version 2 does not open `disk`.
 async fn rejection(disk: &MemoryDisk) -> String {
     let opened = Engine::open(Arc::new(disk.clone()), small()).expect("the engine opens");
-    Store::open(opened, held(), Arc::new(|| ()), |_, _| ()).await.expect_err("rejected").to_string()
+    Store::open(opened, held(), Vec::new(), Arc::new(|| ()), |_, _| ())
+        .await
+        .expect_err("rejected")
+        .to_string()
 }
 
 #[tokio::test(start_paused = true)]

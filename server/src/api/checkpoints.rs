@@ -21,7 +21,7 @@ use engine::disk::ShadowDisk;
 use engine::{CheckpointFile, HeldCheckpoint, Place};
 use raft::Store;
 use raft::sets::{FIRST_SET, SetId, SetStatus};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 use tonic::{Status, Streaming};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raft::Store;
 use raft::request::{Member, MemberChange};
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 use tonic::{Request, Response, Status};
 
 use super::{Context, translate};

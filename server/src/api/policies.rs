@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use raft::policy::{Policy, Quota, QuotaUsage};
 use raft::{Error, FormatVersion, Store};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 

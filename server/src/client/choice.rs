@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::{Client, ClientError, ClientOptions, Connection, Result, STATUS_TIMEOUT};
 use crate::protocol::pb::etcdserverpb::{StatusRequest, StatusResponse};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 use tokio_rustls::rustls::ClientConfig;
 
 use super::ClientError;

@@ -137,7 +137,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         };
         let cutover = cutover.shared();
         tokio::select! {
-            mirrored = mirror::run_with(&source, &target, options, cutover.clone(), &mut told) => {
+            mirrored = mirror::run(&source, &target, options, cutover.clone(), &mut told) => {
                 let Mirrored { revision, hash } = mirrored.map_err(failure)?;
                 Ok(format!("source and target have the same history up to revision {revision}, hash {hash:08x}\n"))
             }

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use crate::values::ValueError;
 use crate::values::url::UrlList;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::given::{Given, broken_rule};
 use super::notice::Notice;

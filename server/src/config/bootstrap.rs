@@ -5,7 +5,7 @@
 
 use raft::request::Member;
 use raft::{Division, Identity, Origin};
-use sorted::internal::VecSet;
+use sorted::VecSet;
 
 use super::flags::ClusterState;
 use super::ids;
@@ -19,18 +19,14 @@ impl Config {
     /// Checks who founds the cluster, or is in it, and computes the ids. Those of a cluster that exists are only what
     /// they would be in a new one: its members have to be asked. Replica sets are not formed yet: see
     /// [`Identity::with_replication_factor`]. No name is resolved here; [`Settings::from_config`] does that.
+    /// `resolver` compares the advertised URLs with the listed ones.
     ///
     /// [`Settings::from_config`]: crate::serve::Settings::from_config
     ///
     /// # Errors
     /// [`ConfigError::Invalid`] if `--initial-cluster` does not name this member with exactly the URLs it advertises,
     /// or names a URL twice; if they do not form replica sets; or if they are still to be discovered.
-    pub fn bootstrap(&self) -> Result<Origin, ConfigError> {
-        self.bootstrap_with(Resolver::OFFLINE)
-    }
-
-    /// As [`Config::bootstrap`], with `resolver` to compare the advertised URLs with the listed ones.
-    pub(crate) fn bootstrap_with(&self, resolver: Resolver) -> Result<Origin, ConfigError> {
+    pub(crate) fn bootstrap(&self, resolver: Resolver) -> Result<Origin, ConfigError> {
         if self.discovery.is_some() {
             return Err(ConfigError::invalid("the members of the cluster have not been discovered yet"));
         }

@@ -7,7 +7,7 @@
 use std::ffi::OsString;
 
 use clap::CommandFactory;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::flags::{Flags, IGNORED, OWN_SECTION};
 use super::given::{Given, Origin};

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use clap::CommandFactory;
-use sorted::internal::{DynSort as _, VecMap, VecSet};
+use sorted::{DynSort as _, VecMap, VecSet};
 
 use super::flags::Flags;
 use super::given::{Given, Origin};

@@ -4,7 +4,7 @@
 //! The settings are not interpreted here. Empty environment variables, and file values that etcd treats as
 //! unset, are filtered out earlier.
 
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::given::{Given, Origin, broken_rule, setting_of};
 use super::notice::Notice;

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use clap::CommandFactory;
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::environment::variable_of;
 use super::flags::Flags;

@@ -6,7 +6,7 @@
 //! big-endian each.
 
 use sha1::{Digest, Sha1};
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 /// The id of a member that the cluster starts with.
 pub fn member_id(peer_urls: &[String], token: &str) -> u64 {

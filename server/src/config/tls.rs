@@ -8,7 +8,7 @@
 
 use std::path::{Path, PathBuf};
 
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::flags::Flags;

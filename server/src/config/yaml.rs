@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 pub(super) use ::yaml::Node;
 

@@ -16,7 +16,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use engine::disk::{DirDisk, Disk as _};
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use crate::errors::ServeError;
 use crate::values::spelling::Remedies;

@@ -11,7 +11,7 @@ use domain::base::name::Name;
 use domain::rdata::Srv;
 use domain::resolv::StubResolver;
 use domain::resolv::stub::conf::ResolvConf;
-use sorted::internal::{DynSort as _, VecSet};
+use sorted::{DynSort as _, VecSet};
 
 use super::DiscoveryError;
 use crate::net::dns;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::DiscoveryError;
 use crate::client::{Client, ClientError, ClientOptions, interval};

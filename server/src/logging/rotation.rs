@@ -21,7 +21,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::Value;
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::time::seconds;
 use crate::values::ValueError;

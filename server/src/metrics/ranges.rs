@@ -10,7 +10,7 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Metric, MetricFamily, MetricType};
 use raft::Store;
 use raft::ranges::{ActionCounts, RangeStats};
-use sorted::internal::{DynSort as _, VecMap, VecSet};
+use sorted::{DynSort as _, VecMap, VecSet};
 
 use super::family::{Family, counter, described, filled, gauge};
 use crate::config::MetricsDetail;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Metric, MetricFamily, MetricType};
 use raft::space::{Resource, Size, Usage, UsageQuery};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::sync::Notify;
 
 use super::family::{Family, described, filled, gauge};

@@ -342,13 +342,6 @@ pub fn worded_by_tonic(status: &Status) -> Option<Refusal> {
     }
 }
 
-/// If `status` is tonic's rejection of an oversized message, the equivalent error with grpc-go's wording.
-#[deprecated(note = "use `worded_by_tonic`")]
-#[must_use]
-pub fn too_large(status: &Status) -> Option<Refusal> {
-    worded_by_tonic(status).filter(|refusal| matches!(refusal, Refusal::MessageTooLarge { .. }))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -98,7 +98,7 @@ async fn serve(
     }
     let roster = Roster::attach(settings.listen.peer_tls.as_ref(), settings.bootstrap.as_ref().ok());
     let launch = Launch::new(&mut settings, status_urls, auto_join, stop.flag());
-    let Claimed { disk, listeners, probes } = match launch.run(switch, recover.is_some()).await {
+    let Claimed { disk, listeners, probes } = match launch.run(switch, recover).await {
         Ok(claimed) => claimed,
         Err(Halt::Stopped) => return Ok(End::Over),
         Err(Halt::Failed(error)) => return Err(error),
@@ -109,6 +109,7 @@ async fn serve(
         // The seed must differ from one start to the next.
         seed: clock::seed(),
         host: Arc::new(host),
+        force,
         stop: stop.flag(),
     };
     let for_repair = listeners.clone();
@@ -117,7 +118,7 @@ async fn serve(
             port.respond(request).map(axum::body::Body::new)
         })
     };
-    life::live_once(start, force, accept, |mut member| {
+    life::live(start, accept, |mut member| {
         roster.iter().for_each(|roster| roster.follow(member.store(), member.is_late.flag()));
         spawn(directory_checks::keep_checking_files(member.store().clone(), member.stopping()));
         spawn(directory_checks::keep_measuring(
@@ -134,7 +135,7 @@ async fn serve(
         member = member.with_peer_routes(routes);
         let mut checked = Ok(());
         if let Some(auto_join) = auto_join {
-            member.store().require_voters(auto_join.voters_needed());
+            member.store().require_voters(auto_join.listed_voters());
             spawn(promote_self(member.store().clone()));
             let routes = Admission::router(member.store(), &settings, auto_join);
             member = member.with_peer_routes(routes);

@@ -42,7 +42,7 @@ use startup::{first_start, mlock, notify};
 pub use crate::errors::ServeError;
 pub use crate::peers::dialer_over;
 pub use crate::settings::{ListenSettings, Observation, Settings, SlowLimits};
-pub use member::life::{End, Start, live, live_with_repair};
+pub use member::life::{End, Start, live};
 pub use member::open::RepairPort;
 pub use member::storage::{Host, Keeper, Urgency};
 pub use member::{Member, Port};

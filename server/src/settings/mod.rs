@@ -221,8 +221,7 @@ impl Settings {
             traces.map_err(|error| ServeError::Config(format!("--distributed-tracing-address: {error}")))?;
         // A restart ignores these flags, and must not wait for their names.
         let is_restart = crate::data_dir::has_member(&config.data_dir);
-        let bootstrap =
-            config.bootstrap_with(if is_restart { Resolver::OFFLINE } else { Resolver::patient() });
+        let bootstrap = config.bootstrap(if is_restart { Resolver::OFFLINE } else { Resolver::patient() });
         Ok(Settings {
             name: config.name.clone(),
             auto_compaction: config.auto_compaction,

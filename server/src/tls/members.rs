@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 
 use keelson_tls::x509::Rejection;
 use parking_lot::Mutex;
-use sorted::internal::VecSet;
+use sorted::VecSet;
 
 use crate::net::{dial, dns};
 

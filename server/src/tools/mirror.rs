@@ -157,27 +157,13 @@ impl Default for MirrorOptions {
     }
 }
 
-/// Replicates `source` to `target` until `asked` completes. Then waits until writes have stopped and the
-/// target has caught up, and compares both. `ops_max` is the target's `--max-txn-ops`.
+/// Replicates `source` to `target` until `cutover` completes. Then waits until writes have stopped and the
+/// target has caught up, and compares both.
 ///
 /// # Errors
 /// [`MirrorError`]. The source is only read. Once the mirror has started, an unavailable cluster is logged
 /// and retried.
 pub async fn run(
-    source: &ClientOptions,
-    target: &ClientOptions,
-    ops_max: usize,
-    asked: impl Future<Output = ()>,
-    told: &mut dyn FnMut(Progress),
-) -> Result<Mirrored> {
-    run_with(source, target, MirrorOptions { ops_max, ..MirrorOptions::default() }, asked, told).await
-}
-
-/// Mirrors `source` to `target` like [`run`], with explicit `options`.
-///
-/// # Errors
-/// As [`run`].
-pub async fn run_with(
     source: &ClientOptions,
     target: &ClientOptions,
     mut options: MirrorOptions,

@@ -1,6 +1,6 @@
 //! Parses the `NAME=URL` member lists of `--initial-cluster` and of a discovery registry.
 
-use sorted::internal::{DynSort as _, VecMap};
+use sorted::{DynSort as _, VecMap};
 
 use super::ValueError;
 use super::url::Url;

@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::ValueError;
 

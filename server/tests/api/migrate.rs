@@ -432,7 +432,8 @@ fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
         kv.compact(pb::CompactionRequest { revision: 45, physical: true }).await.expect("compacted");
         let source = source(running);
         let now = std::future::ready(());
-        let mirrored = soon(mirror::run(&source, &target, 3, now, &mut |_| ())).await.expect("followed");
+        let mirrored =
+            soon(mirror::run(&source, &target, three_ops(), now, &mut |_| ())).await.expect("followed");
         assert_eq!(
             mirrored.revision,
             Client::connect(&source).await.expect("there").revision().await.expect("told")
@@ -444,10 +445,10 @@ fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
         assert_eq!(left.iter().map(|lease| lease.id).collect::<Vec<_>>(), [7]);
 
         put(&there, "stray", "v").await;
-        let ahead = soon(mirror::run(&source, &target, 3, pending(), &mut |_| ())).await;
+        let ahead = soon(mirror::run(&source, &target, three_ops(), pending(), &mut |_| ())).await;
         assert!(matches!(ahead, Err(MirrorError::Ahead { .. })), "{ahead:?}");
         put(&kv, "other", "v").await;
-        let strayed = soon(mirror::run(&source, &target, 3, pending(), &mut |_| ())).await;
+        let strayed = soon(mirror::run(&source, &target, three_ops(), pending(), &mut |_| ())).await;
         assert!(matches!(strayed, Err(MirrorError::NoCopy { .. })), "{strayed:?}");
         drop(stop);
         thread.join().expect("it ends well");
@@ -515,4 +516,8 @@ fn a_watch_that_nobody_reads_holds_nothing_else_up() {
         assert_eq!(soon(client.revision()).await.expect("told"), 9);
         drop(unread);
     });
+}
+
+fn three_ops() -> mirror::MirrorOptions {
+    mirror::MirrorOptions { ops_max: 3, ..Default::default() }
 }

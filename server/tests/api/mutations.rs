@@ -221,9 +221,10 @@ impl Member {
                 disk: Arc::new(MemoryDisk::new()),
                 seed: 1,
                 host: Arc::new(Tasks),
+                force: false,
                 stop,
             };
-            let ended = live(start, |member| async move {
+            let ended = live(start, drop, |member| async move {
                 member.joined().await;
                 ready.send(member.client_port()).expect("the test waits");
                 Ok(std::future::ready(()))

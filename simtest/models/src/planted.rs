@@ -145,9 +145,3 @@ bugs! {
     /// The log of a retired group is dropped while a crash would need it.
     DroppedBeforeFlush DROPPING,
 }
-
-#[allow(non_upper_case_globals, missing_docs, reason = "the names of variants in release 1068678")]
-impl Bug {
-    #[deprecated(note = "use `LockRequestedOnce`")]
-    pub const LockAskedOnce: Bug = Bug::LockRequestedOnce;
-}

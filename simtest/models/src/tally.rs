@@ -77,15 +77,3 @@ events! {
     Retired 700,
     LogDropped 1_000,
 }
-
-#[allow(non_upper_case_globals, missing_docs, reason = "the names of variants in release 1068678")]
-impl Event {
-    #[deprecated(note = "use `CrossGroupWrite`")]
-    pub const AcrossCommit: Event = Event::CrossGroupWrite;
-    #[deprecated(note = "use `PermissionChange`")]
-    pub const AuthChange: Event = Event::PermissionChange;
-    #[deprecated(note = "use `GroupAdded`")]
-    pub const Birth: Event = Event::GroupAdded;
-    #[deprecated(note = "use `ProposalRejected`")]
-    pub const RefusedProposal: Event = Event::ProposalRejected;
-}

@@ -1,6 +1,6 @@
 //! The simulated member: the production engine, store and services, on the world's disk and network.
 //!
-//! It also runs the production lifecycle ([`live_with_repair`]). Tasks replace the server's threads, and wait
+//! It also runs the production lifecycle ([`live`]). Tasks replace the server's threads, and wait
 //! for the simulated disk's latency before each step. Client and peer connections come from the world's
 //! network.
 
@@ -14,7 +14,7 @@ use raft::{Connection, Dialer, Spawner, Store};
 use server::flag::{Flag, FlagPole};
 use server::serve::{
     End, Host as Hardware, Keeper, Member, Port as Served, RepairPort, ServeError, Settings, Start as Life,
-    Urgency, dialer_over, live_with_repair,
+    Urgency, dialer_over, live,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -168,13 +168,14 @@ pub(super) async fn run(start: Start) {
     let spawners =
         shards::spawners(settings.shards_max, (!resets_policies).then(|| Dice::new(seed).apart(4)));
     let tasks = Tasks { wire: Arc::clone(&wire), dice: Mutex::new(Dice::new(seed).apart(1)), spawners };
-    let life = Life { settings: &settings, disk, seed, host: Arc::new(tasks), stop: wire.stop.flag() };
+    let life =
+        Life { settings: &settings, disk, seed, host: Arc::new(tasks), force: false, stop: wire.stop.flag() };
     let accept = |port| {
         let mut accepting = JoinSet::new();
         accepting.spawn(accept_during_rebuild(network.listen(host, Port::Peer), port));
         accepting
     };
-    let ended = live_with_repair(life, accept, |member| {
+    let ended = live(life, accept, |member| {
         if let Some(layout) = layout {
             *wire.reports_groups.lock() = true;
             tokio::spawn(layout.run(member.store().clone(), member.stopping()));

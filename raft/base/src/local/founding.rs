@@ -73,7 +73,7 @@ impl Identity {
         self.replication_factor
     }
 
-    /// This member's replica set. A joining member learns its set in `raft::join`, and then keeps it in
+    /// This member's replica set. A joining member learns its set in `raft::Rebuild`, and then keeps it in
     /// the stored identity.
     #[must_use]
     pub fn set(&self) -> SetId {

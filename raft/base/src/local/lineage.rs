@@ -31,7 +31,7 @@ pub struct Lineage {
     pub abandoned: BTreeSet<u64>,
     /// The cluster IDs that this member had before `keelson recover`.
     pub former_clusters: BTreeSet<u64>,
-    /// Whether the member has seen enough of the listed members vote in its present cluster. Only for `--auto-join`.
+    /// Whether the member has seen all listed members vote in its present cluster. Only for `--auto-join`.
     pub has_formed: bool,
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use engine::disk::Disk;
 use parking_lot::Mutex;
 use serde_json::Value;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::identity::{self, Identity};
 use super::{CommitFile, Keeping, Lineage, Met, Versions, commit_file, keeping, lineage, met, sealed_json};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use engine::disk::Disk;
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::sealed_json;
 use crate::types::Result;

@@ -4,7 +4,7 @@
 use engine::disk::Disk;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::sync::watch;
 
 use super::identity;

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use engine::log::GroupId;
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
-use sorted::internal::{VecMap, VecSet};
+use sorted::{VecMap, VecSet};
 use tokio::sync::watch;
 
 use super::auth::Published;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use engine::log::GroupId;
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::time::Instant;
 
 /// How long a backlog may grow.

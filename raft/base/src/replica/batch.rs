@@ -96,8 +96,6 @@ pub struct Encodings {
     pub responses: OnceLock<Box<[OnceLock<EncodedResponse>]>>,
     /// The API encoding of each individual change.
     slots: OnceLock<Box<[OnceLock<Bytes>]>>,
-    /// Each change's encoding for `SharedEncoding`. It is separate from `slots`, since its users may encode differently from the API.
-    pub by_handle: OnceLock<Box<[OnceLock<Bytes>]>>,
 }
 
 /// One encoded watch response: the number of consecutive changes in it, and its bytes.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use engine::log::GroupId;
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::sync::{Notify, watch};
 
 use super::registry::Registry;

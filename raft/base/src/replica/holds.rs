@@ -10,7 +10,7 @@ use std::time::Duration;
 use engine::Image;
 use engine::log::GroupId;
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::time::Instant;
 
 use super::backlogs::{Backlogs, STALL};

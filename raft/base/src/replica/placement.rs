@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use engine::Engine;
 use engine::log::GroupId;
 use parking_lot::RwLock;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::applied::AppliedState;
 use super::event_holders::EventHolders;

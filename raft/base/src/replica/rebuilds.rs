@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::time::Instant;
 
 /// A rebuild counts as repeated if it starts within this time of the last copy.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use engine::log::GroupId;
 use parking_lot::RwLock;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 /// A concurrent map from group IDs to values.
 pub struct Registry<T> {

@@ -8,7 +8,7 @@
 use engine::log::GroupId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use crate::state::{Cut, Place};
 use crate::types::TxnId;

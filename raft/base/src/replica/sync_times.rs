@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 use tokio::time::Instant;
 
 /// Syncs are averaged over periods of at least this length. One long sync falls into one period.

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use engine::{Caches, Engine, KeyRange, Space, Value, Write};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::sync::Notify;
 
 use super::disk_reads::PROBES_MAX;

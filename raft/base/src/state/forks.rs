@@ -5,7 +5,7 @@
 //! A fork is an entry of [`HomeState::stores`] under a reserved ID, which every release replicates and
 //! otherwise ignores.
 
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::{HomeState, Note};
 

@@ -2,7 +2,7 @@
 
 use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::order::Order;
 

@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
-use sorted::internal::{VecMap, VecSet};
+use sorted::{VecMap, VecSet};
 
 use super::auth::Auth;
 use super::dictionaries::Dictionaries;

@@ -264,9 +264,9 @@ pub enum Error {
          a Range in key order, and delete without prev_kv"
     )]
     ResponseTooLarge,
-    /// Too few of the listed members vote yet.
+    /// Not all listed members vote yet.
     #[error(
-        "cluster is forming, and too few of the members in --initial-cluster have joined; start them, or list fewer"
+        "cluster is forming, and not all members in --initial-cluster have joined yet; start them, or list fewer"
     )]
     Forming,
     /// A restart of this member would not find its files.

@@ -344,13 +344,6 @@ impl QuotaUsage {
         self.quota.soft_bytes.is_some_and(|limit| self.bytes > limit)
             || self.quota.soft_keys.is_some_and(|limit| self.keys > limit)
     }
-
-    /// Whether the keys have reached a hard limit, so that they cannot grow.
-    #[must_use]
-    pub fn has_reached_hard(&self) -> bool {
-        self.quota.hard_bytes.is_some_and(|limit| self.bytes >= limit)
-            || self.quota.hard_keys.is_some_and(|limit| self.keys >= limit)
-    }
 }
 
 /// Whether every key of the range starts with `prefix`. A prefix is UTF-8, so its last byte is below 0xff.

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use engine::KeyRange;
-use sorted::internal::{VecMap, VecSet};
+use sorted::{VecMap, VecSet};
 
 use super::ranges::{
     BoundaryRule, PREFIX_BYTES_MAX, Quoted, RANGES_MAX, RULES_MAX, RangePolicy, SECONDS_MAX, SEGMENTS_MAX,

@@ -14,7 +14,7 @@ use openraft::raft as rpc;
 use openraft::type_config::alias::{LogIdOf, VoteOf};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::types::{self};
 use super::types::{CommittedLeaderId, TypeConfig};

@@ -15,7 +15,7 @@ use engine::log::{GroupId, SegmentInfo};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::time::Instant;
 
 use crate::replica::AppliedState;

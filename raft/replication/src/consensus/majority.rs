@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use engine::log::GroupId;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use sorted::internal::{DynSort as _, VecMap};
+use sorted::{DynSort as _, VecMap};
 
 use super::memberships::Memberships;
 use crate::replica::{AppliedState, Position};

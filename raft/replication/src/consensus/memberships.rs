@@ -7,7 +7,7 @@
 
 use engine::log::GroupId;
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::group::Configuration;
 use super::types::{StoredMembership, StoredState};

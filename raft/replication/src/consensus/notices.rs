@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 

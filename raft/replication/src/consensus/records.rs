@@ -9,7 +9,7 @@ use engine::log::{GroupId, Kind, Record};
 use openraft::EntryPayload;
 use openraft::type_config::alias::VoteOf;
 use serde::{Deserialize, Serialize};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::formats;
 use super::types::{StoredMembership, StoredState, TypeConfig, payload_of, position};

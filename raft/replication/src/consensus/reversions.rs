@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::sync::Notify;
 
 use super::types::{TypeConfig, position};

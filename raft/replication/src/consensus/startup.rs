@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use engine::log::GroupId;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::sync::mpsc;
 
 use super::births::{Births, Prepared};

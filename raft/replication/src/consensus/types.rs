@@ -17,7 +17,7 @@ use openraft::type_config::alias::{CommittedLeaderIdOf, EntryOf, LogIdOf, Payloa
 use openraft::{EmptyNode, EntryPayload, Membership};
 use openraft_rt::deterministic_rng::DeterministicRng;
 use serde::{Deserialize, Serialize};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::formats;
 use super::runtime::ShardRuntime;

@@ -6,7 +6,7 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use sorted::internal::VecSet;
+use sorted::VecSet;
 use tokio::time::Instant;
 
 /// How long a peer may be absent without a warning.

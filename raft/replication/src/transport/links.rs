@@ -7,7 +7,7 @@ use std::time::Duration;
 use engine::log::GroupId;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 

@@ -16,7 +16,7 @@ use std::task::{Context, Wake, Waker};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::sync::mpsc;
 
 use super::link::{Call, CallError, Link};

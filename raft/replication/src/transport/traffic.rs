@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::Lane;
 use super::failures::Failures;

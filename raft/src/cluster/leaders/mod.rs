@@ -22,7 +22,7 @@ use std::time::Duration;
 use engine::log::GroupId;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::time::{Instant, sleep};
 
 use super::router::Router;

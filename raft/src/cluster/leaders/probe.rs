@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::time::Instant;
 
 use super::Tiebreakers;

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use sorted::internal::{DynSort as _, VecMap};
+use sorted::{DynSort as _, VecMap};
 
 use crate::replica::AppliedState;
 use crate::transport::{Lane, Links};

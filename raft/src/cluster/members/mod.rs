@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::log::GroupId;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::leaders::Leaders;
 use super::router::Router;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use crate::consensus::{Configuration, Progress};
 use crate::types::request::Member;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use engine::KeyRange;
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 use tokio::time::Instant;
 
 use super::plan::{LOAD_UNIT, Point};

@@ -32,7 +32,7 @@ use std::sync::Arc;
 use engine::Engine;
 use engine::log::GroupId;
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::router::Router;
 use crate::consensus::GroupSet;

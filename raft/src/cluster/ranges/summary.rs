@@ -8,7 +8,7 @@ use engine::KeyRange;
 use engine::log::GroupId;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::{REQUEST_MEASUREMENTS, RangeManager};
 use crate::transport::kinds;

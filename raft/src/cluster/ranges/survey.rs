@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::KeyRange;
 use engine::log::GroupId;
-use sorted::internal::{DynSort as _, VecMap};
+use sorted::{DynSort as _, VecMap};
 use tokio::time::Instant;
 
 use super::RangeInputs;

@@ -35,7 +35,7 @@
 //! Quota usage is published before `numbered`. Between the two a batch counts twice, but none of its
 //! responses has been sent yet.
 
-use sorted::internal::VecSet;
+use sorted::VecSet;
 
 use super::GroupEvaluator;
 use crate::types::TxnId;

@@ -47,7 +47,7 @@ mod writes;
 use std::sync::Arc;
 
 use engine::Engine;
-use sorted::internal::VecSet;
+use sorted::VecSet;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

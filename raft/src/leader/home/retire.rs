@@ -9,7 +9,7 @@
 //! could get those entries afterwards.
 
 use engine::log::GroupId;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::HomeEvaluator;
 use crate::state::Note;

@@ -8,7 +8,7 @@
 //! Those members need not be reachable.
 
 use engine::log::GroupId;
-use sorted::internal::VecSet;
+use sorted::VecSet;
 
 use super::HomeEvaluator;
 use crate::local::identity::Division;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::{KeyRange, Revision};
 use futures_util::future::{join_all, try_join_all};
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Histories;

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use engine::{BlockId, BlockSummary, KeyRange};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 /// Maximum number of strata that are sampled separately. The smaller strata are pooled into one more.
 const STRATA_MAX: usize = 64;

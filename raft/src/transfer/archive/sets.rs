@@ -15,7 +15,7 @@ use bytes::Bytes;
 use engine::compression::Compression;
 use engine::disk::Disk;
 use engine::{Engine, HistoryPages, KeyRange, Options, PastVersion, Scratch, Value};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::Archive;
 use crate::consensus::StoredState;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use engine::disk::Disk;
 use engine::{Error, Result};
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::fields::{Extent, Fields, OldFile, corrupt};
 use super::manifest::Manifest;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use engine::disk::{Disk, File};
 use serde::{Deserialize, Serialize};
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use crate::local::{STAGED_SUFFIX, identity, sealed_json};
 use crate::types::{Error, Result};

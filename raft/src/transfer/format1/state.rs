@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use engine::Revision;
 use serde::Deserialize;
-use sorted::internal::{VecMap, VecSet};
+use sorted::{VecMap, VecSet};
 
 use super::fields::Fields;
 use super::table::{Value, Version};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::Import;
 use crate::types::sets::SetId;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use crc32fast::Hasher;
 use engine::Opened;
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::finish::derive_cluster_id;
 use super::{Import, TERM};

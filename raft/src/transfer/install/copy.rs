@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::Options;
 use engine::disk::Disk;
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::inventory::Inventory;
 use super::io::Io;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use engine::disk::{Disk, File};
 use engine::log::RESERVE;
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::plan::{JOINING, Mark, Plan, REBUILD, Swap};
 use crate::local::{COMMIT_FILE, COPY_SUFFIX, DIVERGED_SUFFIX};

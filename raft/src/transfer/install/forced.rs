@@ -23,24 +23,6 @@ use crate::types::{Boxed, Dialer, HOME, Result, boxed, is_majority};
 /// cluster appear down.
 const PATIENCE: u32 = 3;
 
-/// Whether the stopped member in `disk` should start as a member of its cluster instead of forcing a new one.
-/// Reads the end of its log. `listed` is as in [`crate::Rebuild::open`].
-///
-/// # Errors
-/// [`crate::Error::Storage`]; [`crate::Error::Version`] if the directory's format version is too high.
-pub async fn is_force_outdated(
-    disk: &Arc<dyn Disk>,
-    dialer: Dialer,
-    election_ms: u64,
-    listed: &[Member],
-) -> Result<bool> {
-    Versions::open(&**disk, dialer.build())?;
-    match StoppedMember::read(disk).await?.filter(StoppedMember::had_force_flag) {
-        Some(member) => member.has_running_cluster(dialer, election_ms, listed).await,
-        None => Ok(false),
-    }
-}
-
 /// What the peers of a stopped member report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

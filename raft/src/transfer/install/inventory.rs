@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use engine::log::{GroupId, GroupPosition};
 use serde::{Deserialize, Serialize};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use crate::consensus::{Voters, vote_term};
 use crate::types::request::Member;

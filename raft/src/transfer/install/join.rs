@@ -1,13 +1,9 @@
-//! The entry points of a store rebuild. They mark a store as needing a rebuild, detect that mark at startup,
-//! and run a rebuild during which the member serves no requests from its peers.
+//! Marks a store as needing a rebuild, and detects that mark at startup.
 
-use std::sync::Arc;
-
+use engine::Engine;
 use engine::disk::Disk;
-use engine::{Engine, Options};
 
 use super::plan::{JOINING, Mark, REBUILD};
-use super::rebuild::Rebuild;
 use super::tail::NewStore;
 use super::{failed, files, kept, target};
 use crate::local::COPY_SUFFIX;
@@ -15,9 +11,9 @@ use crate::local::identity::Identity;
 use crate::replica::Replacement;
 use crate::types::request::Member;
 use crate::types::sets::SetId;
-use crate::types::{Dialer, Error, Result};
+use crate::types::{Error, Result};
 
-/// The identity of the member in `disk`, if its store must be rebuilt with [`join`] or [`Rebuild`] before it
+/// The identity of the member in `disk`, if its store must be rebuilt with [`crate::Rebuild`] before it
 /// can start.
 ///
 /// # Errors
@@ -64,35 +60,6 @@ pub fn cancel_rebuild(disk: &dyn Disk) -> Result<()> {
     }
 }
 
-/// Runs a [`Rebuild`] without serving peers meanwhile. `disk` must be empty, or [`unfinished`].
-///
-/// # Errors
-/// As [`Rebuild::run`].
-pub async fn join(
-    disk: Arc<dyn Disk>,
-    options: Options,
-    identity: &Identity,
-    dialer: Dialer,
-    election_ms: u64,
-) -> Result<()> {
-    join_with_urls(disk, options, identity, dialer, election_ms, &[]).await
-}
-
-/// Runs a rebuild like [`join`], and also dials peers at the URLs in `listed`; see [`Rebuild::open`].
-///
-/// # Errors
-/// As [`join`].
-pub async fn join_with_urls(
-    disk: Arc<dyn Disk>,
-    options: Options,
-    identity: &Identity,
-    dialer: Dialer,
-    election_ms: u64,
-    listed: &[Member],
-) -> Result<()> {
-    Rebuild::open(disk, options, identity, dialer, election_ms, listed).await?.run().await
-}
-
 /// Marks the store in `disk`, which cannot be opened for `reason`, as [`unfinished`]. Returns `false` if
 /// `reason` is not corruption.
 ///
@@ -104,21 +71,6 @@ pub fn mark_corrupt(disk: &dyn Disk, reason: &engine::Error) -> Result<bool> {
         Mark { members: Vec::new(), replacement: Replacement::corrupt(reason) }.store(disk)?;
     }
     Ok(reason.is_corruption())
-}
-
-/// The former name of [`mark_corrupt`], which needs no peer.
-///
-/// # Errors
-/// As [`mark_corrupt`].
-pub async fn renew_damaged(
-    disk: &Arc<dyn Disk>,
-    _options: &Options,
-    _identity: &Identity,
-    _dialer: Dialer,
-    _election_ms: u64,
-    reason: &engine::Error,
-) -> Result<bool> {
-    mark_corrupt(&**disk, reason)
 }
 
 /// Marks the store of `engine`, whose raft has stopped, as [`unfinished`].

@@ -81,11 +81,9 @@ pub(super) use background::prepare;
 pub(crate) use consent::release_promises;
 pub use files::diverged_store;
 pub(super) use files::{Stores, stores};
-pub use forced::{PeerSurvey, StoppedMember, is_force_outdated};
+pub use forced::{PeerSurvey, StoppedMember};
 pub(crate) use join::give_up;
-pub use join::{
-    cancel_rebuild, has_complete_copy, join, join_with_urls, mark_corrupt, renew_damaged, unfinished,
-};
+pub use join::{cancel_rebuild, has_complete_copy, mark_corrupt, unfinished};
 pub use peers::RebuildPort;
 pub use rebuild::Rebuild;
 pub(super) use search::Clue;

@@ -10,7 +10,7 @@ use engine::batch::{Decoder, Item};
 use engine::disk::Disk;
 use engine::log::GroupId;
 use engine::{Pointer, Revision, Scavenged, Value};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::inventory::{EntryId, GroupInventory, Inventory};
 use super::io::Io;

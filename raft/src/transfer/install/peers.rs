@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::runtime::Handle;
 
 use super::old_store::OldStore;
@@ -144,7 +144,7 @@ impl RebuildPort {
     }
 
     /// Serves a peer's transfer connection until it closes or the rebuild ends. Calls `admitted` after the
-    /// handshake, like [`crate::Store::serve_peer_with`].
+    /// handshake, like [`crate::Store::serve_peer`].
     pub async fn serve_peer(&self, connection: impl Connection, admitted: impl FnOnce()) {
         let connected = async {
             let connection = admit_transfer(Box::new(connection), &self.links.us, self.links.silence).await?;

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use engine::disk::Disk;
 use engine::log::{GroupId, Log, RESERVE};
 use serde::{Deserialize, Serialize};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::failed;
 use super::kept::Kept;

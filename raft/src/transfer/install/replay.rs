@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use engine::batch::KIND_BATCH;
 use engine::log::{Entry, GroupId};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::entries::EntryQueue;
 use super::inventory::EntryId;

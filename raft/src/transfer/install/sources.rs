@@ -11,7 +11,7 @@ use bytes::Bytes;
 use engine::log::GroupId;
 use futures_util::future::{FutureExt as _, join, join_all};
 use parking_lot::Mutex;
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 use tokio::time::Instant;
 
 use super::combine::combine;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use engine::Scavenged;
 use engine::batch::Decoder;
 use engine::log::GroupId;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use crate::consensus::EntryKind;
 use crate::types::Result;

@@ -16,7 +16,7 @@ use engine::batch::{Change, Decoder, Item, Malformed, StoredOp};
 use engine::compression::Dictionary;
 use engine::log::GroupId;
 use engine::{KeyRange, Revision, ScavengedIndex};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::Salvaged;
 use super::entries::{Entries, Entry};

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::sync::{mpsc, oneshot};
 
 use super::wants::Wants;

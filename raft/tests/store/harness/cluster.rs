@@ -212,7 +212,10 @@ impl Cluster {
         let at = slot(id);
         let identity = self.identity(id);
         let disk = Arc::new(self.disks[at].clone());
-        raft::join(disk, self.options.clone(), &identity, self.dialer(id), 1000).await
+        raft::Rebuild::open(disk, self.options.clone(), &identity, self.dialer(id), 1000, &[])
+            .await?
+            .run()
+            .await
     }
 
     /// Waits until a member reports that it is too far behind or corrupt, and stops it. It then needs a
@@ -225,14 +228,6 @@ impl Cluster {
         self.kill(id).await;
         let at = slot(id);
         store.give_up(&self.disks[at]).expect("marked");
-    }
-
-    /// Marks a member's store for rebuilding, after it failed to open with `reason`.
-    pub(crate) async fn renew(&self, id: u64, reason: &engine::Error) -> raft::Result<bool> {
-        let at = slot(id);
-        let identity = self.identity(id);
-        let disk: Arc<dyn engine::disk::Disk> = Arc::new(self.disks[at].clone());
-        raft::renew_damaged(&disk, &self.options, &identity, self.dialer(id), 1000, reason).await
     }
 
     /// Waits until each of `voters` sees exactly this set of voters.

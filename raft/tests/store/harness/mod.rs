@@ -151,8 +151,7 @@ impl Server {
                 }
             }));
         };
-        let opening =
-            Store::open_with_spawners(opened, config, spawners, Arc::new(move || wake.notify_one()), keep);
+        let opening = Store::open(opened, config, spawners, Arc::new(move || wake.notify_one()), keep);
         let store = opening.await.expect("the store opens");
         let maintained = store.clone();
         let (upkeep, mut goes_on) = watch::channel(true);

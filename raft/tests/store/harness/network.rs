@@ -87,7 +87,7 @@ impl Network {
         let (far_reader, far_writer) = tokio::io::split(far_wire);
         tokio::spawn(async move {
             tokio::select! {
-                () = store.serve_peer(far) => {}
+                () = store.serve_peer(far, || ()) => {}
                 () = carry(near_reader, far_writer, (from, to), held.clone(), &delay, &rates, said) => {}
                 () = carry(far_reader, near_writer, (to, from), held, &delay, &rates, None) => {}
                 _ = near_cut.wait_for(|cut| *cut) => {}
@@ -154,7 +154,7 @@ impl Network {
     pub(crate) async fn say(&self, to: u64, hello: &[u8], rest: &[u8], patience: Duration) -> (bool, usize) {
         let store = self.0.lock().listening.values().find(|(id, _)| *id == to).expect("it is up").1.clone();
         let (near, far) = tokio::io::duplex(256 * 1024);
-        let serving = tokio::spawn(async move { store.serve_peer(far).await });
+        let serving = tokio::spawn(async move { store.serve_peer(far, || ()).await });
         let (mut reader, mut writer) = tokio::io::split(near);
         let answered = AtomicUsize::new(0);
         let welcome = Notify::new();

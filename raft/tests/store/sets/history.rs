@@ -165,7 +165,6 @@ async fn the_history_is_that_of_a_single_store_through_moves_and_compactions() {
     let store = twins.cluster.store(6);
     assert_eq!(store.open_history(after - 1).await.map(drop), Err(Error::Compacted));
     assert_eq!(store.open_history(after + 2).await.map(drop), Err(Error::FutureRevision));
-    assert!(matches!(store.history_read(0), Err(Error::SetChange(_))), "it would lack the other set");
 }
 
 #[tokio::test(start_paused = true)]

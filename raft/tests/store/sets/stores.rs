@@ -154,7 +154,8 @@ async fn a_new_cluster_cannot_be_forced() {
                 }
             });
         };
-        let reason = super::refusal(Store::open(opened, config, Arc::new(|| {}), reads).await.map(drop));
+        let reason =
+            super::refusal(Store::open(opened, config, Vec::new(), Arc::new(|| {}), reads).await.map(drop));
         assert!(reason.contains("restore a backup"), "{reason}");
         cluster.open(id).await;
         cluster.joined(id).await;

@@ -5,7 +5,7 @@
 //! those as they are.
 
 use serde::Serialize;
-use sorted::internal::VecSet;
+use sorted::VecSet;
 use yaml::Node;
 
 /// The formatted value of a policy's top-level field: a single value or a list.

@@ -7,7 +7,7 @@ use serde_json::json;
 use server::config::Url;
 use server::pb::etcdserverpb::Member;
 use server::pb::keelsonpb::{NewMember, SetAddResponse, SetListResponse};
-use sorted::internal::VecSet;
+use sorted::VecSet;
 
 use crate::commands::Failure;
 

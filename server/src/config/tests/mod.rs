@@ -218,7 +218,7 @@ fn command_lines_of_others_are_taken() {
          --watch-progress-notify-interval=5s --snapshot-count=10000",
     ] {
         let config = config(args);
-        config.bootstrap().unwrap_or_else(|error| panic!("{args}: {error}"));
+        config.bootstrap(crate::config::Resolver::OFFLINE).unwrap_or_else(|error| panic!("{args}: {error}"));
         let told: Vec<String> = config.notices.iter().map(ToString::to_string).collect();
         assert!(told.is_empty(), "{args}: {told:?}");
     }
@@ -275,5 +275,5 @@ fn a_malformed_initial_cluster_does_not_count_as_omitted() {
     std::fs::write(restored.path().join("IDENTITY"), "").unwrap();
     let config =
         config(&format!("--data-dir={} --initial-cluster=default=http://:", restored.path().display()));
-    assert!(config.has_initial_cluster && config.bootstrap().is_err());
+    assert!(config.has_initial_cluster && config.bootstrap(crate::config::Resolver::OFFLINE).is_err());
 }

@@ -53,7 +53,7 @@ proptest! {
             Ok(Invocation::Serve(config)) => {
                 prop_assert!(config.heartbeat_interval_ms * 5 <= config.election_timeout_ms);
                 prop_assert!(!config.listen_client_urls.is_empty() && !config.listen_peer_urls.is_empty());
-                let _ = config.bootstrap();
+                let _ = config.bootstrap(crate::config::Resolver::OFFLINE);
             }
             Ok(Invocation::Help(text) | Invocation::Version(text)) => prop_assert!(!text.is_empty()),
             Err(error) => prop_assert!(matches!(error.exit_code(), 1 | 2) && !error.to_string().is_empty()),

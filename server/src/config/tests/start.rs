@@ -35,7 +35,7 @@ fn a_first_start_is_checked_as_etcd_checks_it() {
         ("--initial-cluster=default=http://localhost:2380,b=http://localhost:9", Ok(("", "")), "two members"),
         ("--initial-cluster-state=existing", Ok(("", "")), "one that exists: its members decide"),
     ] {
-        match (config(args).bootstrap(), want) {
+        match (config(args).bootstrap(crate::config::Resolver::OFFLINE), want) {
             (Ok(_), Ok(("", ""))) => {}
             (Ok(got), Ok((member, cluster))) => {
                 let got = (format!("{:x}", got.member_id), format!("{:x}", got.cluster_id));
@@ -89,7 +89,9 @@ fn every_member_computes_the_same_cluster() {
     let origins = ["a", "b", "c"].map(|name| {
         let port = 23811 + u32::from(name.as_bytes()[0] - b'a');
         let args = format!("--name={name} --initial-advertise-peer-urls=http://127.0.0.1:{port} {cluster}");
-        config(&args).bootstrap().unwrap_or_else(|error| panic!("{name}: {error}"))
+        config(&args)
+            .bootstrap(crate::config::Resolver::OFFLINE)
+            .unwrap_or_else(|error| panic!("{name}: {error}"))
     });
     let ids = origins.each_ref().map(|origin| origin.member_id);
     assert_eq!(ids, [8145455945784099648, 10682853467239572369, 295355752453245754]);

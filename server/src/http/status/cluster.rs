@@ -12,7 +12,7 @@ use raft::policy::QuotaUsage;
 use raft::request::AlarmKind;
 use raft::sets::SetStatus;
 use serde_json::{Value, json};
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::{Context, Failure};
 use crate::protocol::space::{printable, readable};

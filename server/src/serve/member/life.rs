@@ -20,7 +20,6 @@ use crate::api::{Readers, Workers};
 use crate::auth::Passwords;
 use crate::errors::ServeError;
 use crate::metrics::Metrics;
-use crate::serve::startup::once::Force;
 use crate::settings::Settings;
 use crate::util::flag::{Flag, FlagPole};
 use crate::util::task::spawn;
@@ -35,6 +34,8 @@ pub struct Start<'a> {
     pub seed: u64,
     /// Runs the member's background loops.
     pub host: Arc<dyn Host>,
+    /// Whether to force a new cluster. A restart after [`End::Behind`] must not.
+    pub force: bool,
     /// Raised to stop the member.
     pub stop: Flag,
 }
@@ -50,8 +51,8 @@ impl std::fmt::Debug for Start<'_> {
 pub enum End {
     /// The member was shut down, or removed from the cluster.
     Over,
-    /// The member's store is outdated, corrupt or diverged. The caller must restart the member without
-    /// [`Settings::force_new_cluster`]; it then rebuilds the store.
+    /// The member's store is outdated, corrupt or diverged. The caller must restart the member, which
+    /// then rebuilds the store.
     Behind,
 }
 
@@ -61,28 +62,12 @@ pub enum End {
 /// `serve` starts accepting connections: from members at once, from clients after [`Member::joined`], until
 /// [`Member::stopping`] is raised. The future that it returns completes when the last connection has closed.
 ///
+/// `accept` is called only for a rebuild of the store, during which the member serves its intact data to peers. It
+/// starts accepting peer connections, and stops when its result is dropped.
+///
 /// # Errors
 /// The error that prevented the start or stopped the member.
-pub async fn live<Serving, Served>(
-    start: Start<'_>,
-    serve: impl FnOnce(Member) -> Serving,
-) -> Result<End, ServeError>
-where
-    Serving: Future<Output = Result<Served, ServeError>>,
-    Served: Future<Output = ()>,
-{
-    live_with_repair(start, drop, serve).await
-}
-
-/// Runs a member like [`live`], but also serves its intact data to peers while it rebuilds its store, so that
-/// several members can repair each other.
-///
-/// `accept` is called only for such a rebuild. It starts accepting peer connections, and stops when its
-/// result is dropped.
-///
-/// # Errors
-/// As [`live`].
-pub async fn live_with_repair<Guard, Serving, Served>(
+pub async fn live<Guard, Serving, Served>(
     start: Start<'_>,
     accept: impl FnOnce(RepairPort) -> Guard,
     serve: impl FnOnce(Member) -> Serving,
@@ -91,23 +76,7 @@ where
     Serving: Future<Output = Result<Served, ServeError>>,
     Served: Future<Output = ()>,
 {
-    let force = Force::requested_by(start.settings);
-    live_once(start, force, accept, serve).await
-}
-
-/// Runs a member like [`live_with_repair`], but `force`, not the settings, decides whether a new cluster is
-/// forced.
-pub(in crate::serve) async fn live_once<Guard, Serving, Served>(
-    start: Start<'_>,
-    force: Option<Force>,
-    accept: impl FnOnce(RepairPort) -> Guard,
-    serve: impl FnOnce(Member) -> Serving,
-) -> Result<End, ServeError>
-where
-    Serving: Future<Output = Result<Served, ServeError>>,
-    Served: Future<Output = ()>,
-{
-    let Start { settings, disk, seed, host, stop: mut asked_to_stop } = start;
+    let Start { settings, disk, seed, host, force, stop: mut asked_to_stop } = start;
     let metrics = Metrics::with(settings.observation.metrics);
     let mut storage = Storage::new(Arc::clone(&host));
     let opening = async {

@@ -21,7 +21,6 @@ use crate::serve::connection::Connections;
 use crate::serve::request::unread;
 use crate::serve::startup::decision::{Flags, Question, Refusal, Responses, Step, decide};
 use crate::serve::startup::facts::{self, has_file};
-use crate::serve::startup::once::Force;
 use crate::serve::startup::{first_start, sets};
 use crate::settings::Settings;
 use crate::util::flag::{Flag, FlagPole};
@@ -82,11 +81,11 @@ pub(super) async fn open_engine<G>(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     seed: u64,
-    force: Option<Force>,
+    has_force_flag: bool,
     accept: impl FnOnce(RepairPort) -> G,
 ) -> Result<OpenEngine, ServeError> {
     let options = engine_options(settings, seed);
-    let (step, has_force_flag) = (choose_step(settings, disk, force.is_some()).await?, force.is_some());
+    let step = choose_step(settings, disk, has_force_flag).await?;
     let is_forced = step == Step::Force;
     if is_forced {
         raft::cancel_rebuild(&**disk)?;
@@ -153,7 +152,7 @@ pub(super) async fn open_engine<G>(
 }
 
 /// Opens the store in the runtime of the calling task, which becomes the home shard. `spawners`, `wake` and
-/// `keep` are those of [`Store::open_with_spawners`].
+/// `keep` are those of [`Store::open`].
 ///
 /// # Errors
 /// As [`open_engine`].
@@ -204,7 +203,7 @@ pub(super) async fn open_store(
     // Backups identify a segment by its random incarnation and its length. The directory may be an older copy, so
     // they may already hold another continuation of its last segment.
     opened.engine.log().end_segment();
-    let store = Store::open_with_spawners(opened, config, spawners, wake, keep).await?;
+    let store = Store::open(opened, config, spawners, wake, keep).await?;
     if is_rebuilt {
         store.record_snapshot_install();
     }

@@ -325,7 +325,7 @@ impl Front {
         if self.surface == Surface::Peer && request.uri().path() == peers::PATH {
             let store = self.parts.store.clone();
             let answer = peers::upgrade(&mut request, |connection, admitted| async move {
-                store.serve_peer_with(connection, admitted).await
+                store.serve_peer(connection, admitted).await
             });
             return Answering::new(Box::pin(unread::respond(answer, request)), None);
         }

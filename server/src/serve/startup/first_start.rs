@@ -17,11 +17,11 @@ use engine::disk::DirDisk;
 use engine::{Engine, Opened, Options};
 use raft::request::Member;
 use raft::{Identity, Origin, Unstarted};
-use sorted::internal::VecSet;
+use sorted::VecSet;
 
 use super::decision::is_alone_by_mistake;
 use super::sets;
-use crate::config::Config;
+use crate::config::{Config, Resolver};
 use crate::data_dir::{ETCD_SOURCE, JOINING, REBUILD};
 use crate::errors::ServeError;
 use crate::settings::Settings;
@@ -127,7 +127,7 @@ pub(crate) fn check_alone(settings: &Settings, store: &raft::Store) -> Result<()
 /// The cluster that the flags describe. Anything that they do not specify is taken from `stored`: etcd's own
 /// recovery procedure starts restored members without `--initial-cluster`.
 fn described(config: &Config, stored: &Origin) -> Result<Origin, String> {
-    let flags = config.bootstrap().map_err(|error| error.to_string());
+    let flags = config.bootstrap(Resolver::OFFLINE).map_err(|error| error.to_string());
     let advertised = &config.initial_advertise_peer_urls;
     let has_peer_urls = advertised[..] != [DEFAULT_PEER_URL];
     let is_founder = has_peer_urls && flags.as_ref().is_ok_and(|origin| origin.founds);
@@ -236,7 +236,7 @@ mod tests {
             ("AS_A THREE", false, alone, rejected, "restored for three"),
             (alone, false, "AS_A THREE", adopts, "restored for one"),
         ] {
-            let (stored, config) = (config(members).bootstrap().unwrap(), config(started));
+            let (stored, config) = (config(members).bootstrap(Resolver::OFFLINE).unwrap(), config(started));
             let got = reconcile(&stored, &described_for_etcd(&config, &stored, has_run), false);
             assert_eq!(got.as_ref().ok().map(Option::is_some), want, "{why}: {got:?}");
         }
@@ -264,7 +264,7 @@ mod tests {
             ("AS_A THREE", "AS_A --initial-cluster=a=http://a:1", rejected, "it would split from the others"),
             ("AS_A THREE", "AS_A --initial-cluster=a=http://a:1 --force-new-cluster", keeps, "on purpose"),
         ] {
-            let (stored, config) = (config(restored).bootstrap().unwrap(), config(started));
+            let (stored, config) = (config(restored).bootstrap(Resolver::OFFLINE).unwrap(), config(started));
             let got = reconcile(&stored, &described(&config, &stored), config.force_new_cluster);
             assert_eq!(got.as_ref().ok().map(Option::is_some), want, "{why}: {got:?}");
         }

@@ -20,7 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use engine::disk::{DirDisk, PermissionWarning};
-use sorted::internal::{DynSort as _, VecMap, VecSet};
+use sorted::{DynSort as _, VecMap, VecSet};
 
 use super::entry::{Backup, Stored};
 use super::names::{

@@ -7,7 +7,7 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::{BackupError, Result};
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::IoSlice;
 
 use engine::disk::{Disk as _, MemoryDisk};
-use sorted::internal::VecSet;
+use sorted::VecSet;
 
 use super::catalogue::Catalogue;
 use super::checkpoints::Checkpoints;

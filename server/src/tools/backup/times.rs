@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use raft::{Archive, RevisionAt};
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::catalogue::{Catalogue, Relative, Standing};
 use super::entry::{Backup, timestamp};

@@ -8,7 +8,7 @@ use raft::auth::{Accounts, RoleRecord, UserRecord};
 use raft::request::{KeyValue, Member};
 use raft::{GrantedLease, ImportedChange, Policies};
 use serde::Deserialize;
-use sorted::internal::VecSet;
+use sorted::VecSet;
 
 use crate::api::{POLICIES_KEY, StoredLease, permission_of};
 use crate::bolt::{Items, ReadError, Reader};

@@ -10,7 +10,7 @@ use prost::Message;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 pub(super) const PROTOBUF: &[u8] = b"k8s\0";
 pub(super) const ENCRYPTED: &[u8] = b"k8s:enc:";

@@ -5,7 +5,7 @@
 //! fields that move one way, and about those that record something outside the object, such as an allocation.
 
 use bytes::Bytes;
-use sorted::internal::VecSet;
+use sorted::VecSet;
 
 use super::field::{Field, Path};
 use super::object::{Object, ServiceSpec, is_opaque, spec};

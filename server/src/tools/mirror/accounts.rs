@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use sorted::internal::VecSet;
+use sorted::VecSet;
 
 use super::{Result, source_error, target_error};
 use crate::client::Failover;

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use engine::disk::{DirDisk, Disk, File};
 use prost::Message as _;
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use frames::{Frames, HEAD_BYTES, Next};
 use record::{ConfChange, Entry, HardState, Stored};

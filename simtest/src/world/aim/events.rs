@@ -7,7 +7,7 @@ use bytes::Bytes;
 use engine::batch::{Decoder, Item};
 use engine::log::{Bounds, Entry, GroupId, Log};
 use raft::Store;
-use raft::internal::{EntryKind, Note, transferring_groups};
+use raft::{EntryKind, Note};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -79,11 +79,11 @@ impl Observer {
     /// out. `store` is `None` while the member is down.
     pub(super) fn poll(&mut self, store: Option<&Store>, awaited: &[Event], mut report: impl FnMut(Event)) {
         let Some(store) = store else { return *self = Observer::default() };
-        let is_flushing = engine::internal::is_flush_pending(store.engine());
+        let is_flushing = store.engine().is_flush_pending();
         if self.is_flushing.replace(is_flushing) == Some(false) && is_flushing {
             report(Event::Flush);
         }
-        let transferring = awaited.contains(&Event::Transfer).then(|| transferring_groups(store));
+        let transferring = awaited.contains(&Event::Transfer).then(|| store.transferring_groups());
         if let Some((before, now)) = self.transferring.as_ref().zip(transferring.as_ref())
             && now.iter().any(|group| !before.contains(group))
         {

@@ -42,7 +42,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use serde::Deserialize;
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use permissions::{Epoch, Reach};
 use sessions::{Session, Sessions, Stamp};

@@ -3,7 +3,7 @@
 //!
 //! While authentication is disabled, all access is allowed.
 
-use sorted::internal::VecSet;
+use sorted::VecSet;
 
 use super::permissions::Intervals;
 use super::writers::Writers;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use engine::KeyRange;
 use engine::log::GroupId;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::{Moved, Sets};
 use crate::state::groups::{Ranges, meet};

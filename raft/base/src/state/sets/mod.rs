@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use engine::KeyRange;
 use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 pub use apply::assign;
 pub use holders::Placement;

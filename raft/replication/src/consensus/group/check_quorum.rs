@@ -15,7 +15,7 @@
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::time::Instant;
 
 use super::Group;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{EmptyNode, EntryPayload, Membership, Precondition};
-use sorted::internal::{VecMap, VecSet};
+use sorted::{VecMap, VecSet};
 
 use super::Group;
 use crate::consensus::records::Voters;

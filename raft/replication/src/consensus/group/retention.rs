@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use engine::Engine;
 use openraft::async_runtime::WatchReceiver as _;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

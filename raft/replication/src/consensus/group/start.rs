@@ -9,7 +9,7 @@ use openraft::error::{InitializeError, RaftError};
 use openraft::{Config, EmptyNode, SnapshotPolicy};
 use openraft_rt::deterministic_rng::DeterministicRng;
 use parking_lot::Mutex;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

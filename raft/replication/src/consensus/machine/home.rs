@@ -21,7 +21,7 @@ use futures_util::StreamExt as _;
 use openraft::EntryPayload;
 use openraft::storage::EntryResponder;
 use openraft::type_config::alias::LogIdOf;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::other_log::OtherLog;
 use super::publish::{Gathered, Publisher};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use engine::log::GroupId;
 use engine::{Engine, Space};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::other_log::OtherLog;
 use crate::replica::{Availability, LoadSampler, Shards, StateWriter, Tail, Usage, ValueCompression};

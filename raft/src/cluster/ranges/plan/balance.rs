@@ -15,7 +15,7 @@
 use std::cmp::Reverse;
 
 use engine::log::GroupId;
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::{Condition, LOAD_UNIT, Planner, seconds_left};
 use crate::types::ranges::{Quoted, RangeAction};

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use engine::KeyRange;
-use sorted::internal::VecSet;
+use sorted::VecSet;
 
 use super::Point;
 use crate::types::ranges::RangePolicy;

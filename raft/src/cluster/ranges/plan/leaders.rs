@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 
 use engine::KeyRange;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::{Condition, GroupView, Layout, Planner};
 use crate::types::HOME;

@@ -5,7 +5,7 @@
 //! needs it. If the two ranges belong to different groups, one of them is moved first.
 
 use engine::KeyRange;
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::{Condition, LOAD_UNIT, Planner};
 use crate::types::divided_by;

@@ -32,7 +32,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::KeyRange;
 use engine::log::GroupId;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use crate::types::ranges::{RangeAction, RangePolicy};
 use crate::types::{HOME, pinned_to, required_boundaries};

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::*;
 use crate::types::{divided_by, pinned_to, required_boundaries};

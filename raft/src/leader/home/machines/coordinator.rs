@@ -37,7 +37,7 @@ use std::time::Duration;
 use engine::batch::{Change, Op};
 use engine::log::GroupId;
 use engine::{KeyRange, Preloaded};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 use tokio::time::Instant;
 
 use super::Layout;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use engine::KeyRange;
 use engine::log::GroupId;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::lessor::Needed;
 use crate::eval::Touched;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use engine::disk::Disk;
 use engine::{KeyRange, Options};
-use sorted::internal::{DynSort as _, VecMap, VecSet};
+use sorted::{DynSort as _, VecMap, VecSet};
 
 use super::Archive;
 use super::sets::{holding_sets, merge_histories};

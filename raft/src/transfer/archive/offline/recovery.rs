@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use engine::Options;
 use engine::disk::Disk;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::super::Archive;
 use super::super::sets::merge_histories;

@@ -15,7 +15,7 @@ use engine::batch::{Decoder, Item, KIND_BATCH, Malformed};
 use engine::disk::Disk;
 use engine::log::{Entry, GroupId, Kind, Record};
 use engine::{Engine, Opened, Options};
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 use super::super::READ_BYTES;
 use crate::consensus::StoredState;

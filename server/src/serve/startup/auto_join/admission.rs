@@ -19,7 +19,7 @@ use http::StatusCode;
 use raft::Store;
 use raft::request::{Member, MemberChange};
 use raft::sets::SET_SIZES;
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 use tokio::sync::Mutex;
 
 use super::protocol::{self, ADMISSION_TIMEOUT, Admitted, JoinRequest, Status, URLS_MAX};
@@ -105,7 +105,7 @@ impl Admission {
             let in_set = |member: &&Member| {
                 known_sets.iter().any(|it| Some(it.id) == set && it.members.contains(&member.id))
             };
-            if must_wait(members.iter().filter(in_set), lost, self.auto_join.voters_needed()) {
+            if must_wait(members.iter().filter(in_set), lost, self.auto_join.listed_voters()) {
                 return Err(conflict("another new member must become a voter first".to_owned()));
             }
             if !vacated.contains(&peer_urls) {
@@ -222,12 +222,12 @@ fn predecessor(members: &[Member], request: &JoinRequest) -> Result<Option<u64>,
     Ok(found)
 }
 
-/// Whether the removal of `lost` from the replica set of `members` would leave fewer voters than `needed`, which
-/// a learner is about to make up for.
-fn must_wait<'a>(members: impl Iterator<Item = &'a Member>, lost: u64, needed: usize) -> bool {
+/// Whether the removal of `lost` from the replica set of `members` would shrink its quorum below a majority of
+/// the `listed` voters, while a learner is about to prevent that.
+fn must_wait<'a>(members: impl Iterator<Item = &'a Member>, lost: u64, listed: usize) -> bool {
     let (learners, voters): (Vec<&Member>, Vec<_>) =
         members.filter(|it| !it.is_standby()).partition(|it| it.is_learner);
-    !learners.is_empty() && voters.len() <= needed && voters.iter().any(|voter| voter.id == lost)
+    !learners.is_empty() && voters.len() <= listed / 2 * 2 && voters.iter().any(|voter| voter.id == lost)
 }
 
 fn unavailable(what: &str, error: &raft::Error) -> Rejection {
@@ -278,7 +278,7 @@ mod tests {
         ] {
             let member = |id| Member { id, is_learner: id > voters, ..Member::default() };
             let members: Vec<_> = (1..=voters + learners).map(member).collect();
-            assert_eq!(must_wait(members.iter(), lost, 4), want, "{why}");
+            assert_eq!(must_wait(members.iter(), lost, 5), want, "{why}");
         }
     }
 

@@ -15,7 +15,7 @@
 //! * A cluster is founded only if, at one moment, every other listed member was running and had no data.
 //! * Each process without data generates a new member ID, so a lost vote or log entry is never attributed to
 //!   it.
-//! * No client's write is accepted until the cluster has grown to [`AutoJoin::voters_needed`].
+//! * No client's write is accepted until the cluster has grown to [`AutoJoin::listed_voters`].
 //! * Nothing here deletes data.
 
 mod admission;
@@ -67,7 +67,7 @@ impl AutoJoin {
             );
         }
         let listed = config
-            .bootstrap_with(Resolver::patient())
+            .bootstrap(Resolver::patient())
             .map_err(|error| ServeError::Config(format!("--auto-join: {error}")))?;
         if listed.members.iter().any(|member| member.peer_urls.len() > protocol::URLS_MAX) {
             return rejected(&format!(
@@ -104,9 +104,9 @@ impl AutoJoin {
         std::mem::take(&mut self.recovers)
     }
 
-    /// The fewest voters whose quorum is as large as a majority of the listed members of a replica set.
-    pub(in crate::serve) fn voters_needed(&self) -> usize {
-        self.set_size.unwrap_or(self.listed.members.len()) / 2 * 2
+    /// The number of members that the flags list for each replica set.
+    pub(in crate::serve) fn listed_voters(&self) -> usize {
+        self.set_size.unwrap_or(self.listed.members.len())
     }
 
     fn myself(&self) -> &Member {
@@ -150,18 +150,6 @@ mod tests {
         match load(args.split_whitespace().map(Into::into), std::iter::empty()) {
             Ok(Invocation::Serve(config)) => AutoJoin::from_config(&config),
             _ => panic!("{args} is no configuration"),
-        }
-    }
-
-    #[test]
-    fn the_quorum_of_the_needed_voters_is_a_majority_of_the_listed_members() {
-        for (listed, flags, want) in
-            [(1, "", 0), (2, "", 2), (3, "", 2), (5, "", 4), (9, "--replication-factor=3", 2)]
-        {
-            let members: Vec<_> =
-                ('a'..).take(listed).map(|name| format!("{name}=http://{name}:1")).collect();
-            let flags = format!("--auto-join --initial-cluster={} {flags}", members.join(","));
-            assert_eq!(settings("a", &flags).unwrap().unwrap().voters_needed(), want, "{flags}");
         }
     }
 

@@ -211,7 +211,8 @@ impl Voter {
         let identity = Identity::new(origin, self.identity.store_id);
         let mut options = settings.engine.clone();
         options.log.seed = clock::seed();
-        raft::join(self.disk, options, &identity, settings.dialer.clone(), settings.election_ms).await?;
+        let (dialer, election_ms) = (settings.dialer.clone(), settings.election_ms);
+        raft::Rebuild::open(self.disk, options, &identity, dialer, election_ms, &[]).await?.run().await?;
         Ok(identity.origin)
     }
 }

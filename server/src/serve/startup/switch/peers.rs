@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raft::has_same_flags;
 use raft::request::Member;
-use sorted::internal::{DynSort as _, VecMap};
+use sorted::{DynSort as _, VecMap};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 

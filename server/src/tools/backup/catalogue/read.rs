@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use engine::disk::File;
 use raft::Archive;
-use sorted::internal::{VecMap, VecSet};
+use sorted::{VecMap, VecSet};
 
 use super::super::checkpoints::{Checkpoints, Unusable};
 use super::super::entry::{Backup, Stored};

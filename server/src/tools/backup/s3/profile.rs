@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::profile_file::{self, Section};
 use super::variables::{ENDPOINTS, Variables, is_true, read_text};

@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use reqwest::Url;
-use sorted::internal::VecMap;
+use sorted::VecMap;
 
 /// Maximum size of a profile file or a CA bundle.
 const FILE_BYTES_MAX: u64 = 16 << 20;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use object_store::ObjectStoreExt as _;
-use sorted::internal::VecSet;
+use sorted::VecSet;
 
 use super::client::{Client, Listing};
 use super::lock::{self, Lock};

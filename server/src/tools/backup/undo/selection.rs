@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use engine::KeyRange;
-use sorted::internal::DynSort as _;
+use sorted::DynSort as _;
 
 use super::view::View;
 use crate::protocol::space::readable;

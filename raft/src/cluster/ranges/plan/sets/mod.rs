@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::log::GroupId;
-use sorted::internal::{DynSort as _, VecMap};
+use sorted::{DynSort as _, VecMap};
 
 use super::{Condition, Plan, Planned, seconds_left};
 use crate::cluster::ranges::summary::{RangeSummary, SetSummary};

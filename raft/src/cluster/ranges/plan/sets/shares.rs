@@ -5,7 +5,7 @@
 //! fill is 50 %, or the utilization of all sets together if that is higher. Sets with more capacity take the
 //! excess.
 
-use sorted::internal::{DynSort as _, VecMap};
+use sorted::{DynSort as _, VecMap};
 
 use super::{Measure, SetView};
 use crate::types::ranges::RangePolicy;
