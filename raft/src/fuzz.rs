@@ -1,4 +1,4 @@
-//! Implements the fuzz target `peer` in `fuzz/`, which decodes arbitrary bytes as a peer connection: its
+//! Implements the fuzz target `peer` in `simtest/fuzz/`, which decodes arbitrary bytes as a peer connection: its
 //! handshake, its frames and the messages in them. This module is not part of the crate's API.
 //!
 //! INPUT: `| flags u8 | chunk size u8 | the bytes of a connection |`. Bit 0 of `flags` keeps the checksums,
@@ -75,7 +75,7 @@ fn round_trips<T: Serialize + DeserializeOwned>(body: &[u8]) -> bool {
 }
 
 #[cfg(test)]
-#[path = "../../fuzz/mutate.rs"]
+#[path = "../../simtest/fuzz/mutate.rs"]
 mod mutate;
 
 #[test]

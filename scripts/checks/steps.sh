@@ -20,10 +20,10 @@ check_rust() {
 
 # The fuzz targets are a workspace of their own, and include the server's parsers by path.
 check_fuzz() {
-  cp Cargo.lock fuzz/Cargo.lock
+  cp Cargo.lock simtest/fuzz/Cargo.lock
   # Nothing is linked, so naming a library saves compiling libFuzzer.
-  CUSTOM_LIBFUZZER_PATH=$PWD/fuzz/Cargo.toml \
-    step cargo check --quiet --manifest-path fuzz/Cargo.toml --target-dir "${CARGO_TARGET_DIR:-target}"
+  CUSTOM_LIBFUZZER_PATH=$PWD/simtest/fuzz/Cargo.toml \
+    step cargo check --quiet --manifest-path simtest/fuzz/Cargo.toml --target-dir "${CARGO_TARGET_DIR:-target}"
 }
 
 # All at once, as scripts/tests/faults/planted.sh applies them.

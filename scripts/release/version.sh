@@ -20,9 +20,9 @@ version=$(workspace_version)
 if grep -noE "($BEFORE)$NUMBER" "${FILES[@]}" | grep -v "[^0-9]$version\$" >&2; then
   reject "these differ from Cargo.toml: run scripts/release/version.sh $version"
 fi
-if released=$(grep -lFx "$version" compat/releases/*/version.txt); then
+if released=$(grep -lFx "$version" simtest/compat/releases/*/version.txt); then
   reject "version $version is released (${released##*$'\n'}): set the next one with scripts/release/version.sh X.Y.Z"
 fi
-for release in compat/releases/*/; do
+for release in simtest/compat/releases/*/; do
   [ -s "${release}version.txt" ] || reject "write that release's version to ${release}version.txt"
 done

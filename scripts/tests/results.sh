@@ -21,7 +21,7 @@ checksum_sources() {
     fi
   done
   common=$(find . \( -name target -o -name .git -o -name __pycache__ \) -prune -o \
-    -type f ! -name fuzz.rs ! -name '*.md' ! -path ./fuzz/Cargo.lock "${omitted[@]}" \
+    -type f ! -name fuzz.rs ! -name '*.md' ! -path ./simtest/fuzz/Cargo.lock "${omitted[@]}" \
     \( -name 'Cargo.*' -o -name '*.proto' -o -path './*/src/*' -o -regex '\./\(charts\|deploy\|packaging\|scripts\)/.*' \) -print0 |
     LC_ALL=C sort -z | xargs -0 cat | cksum)
   for name in "${NAMES[@]}"; do SOURCES[$name]+=" $common"; done

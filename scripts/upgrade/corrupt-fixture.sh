@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes compat/releases/26ac069/corrupt-backups.tar.gz: a plain and an encrypted backup that copied a corrupt value, their test key,
+# Writes simtest/compat/releases/26ac069/corrupt-backups.tar.gz: a plain and an encrypted backup that copied a corrupt value, their test key,
 # and the member's directory with the value repaired.
 #
 #   [PORT=15500] scripts/upgrade/corrupt-fixture.sh BINARY
@@ -23,4 +23,4 @@ overwrite X
 await "$MEMBER_PID" "$keelson" backup --endpoints "127.0.0.1:$port" --to encrypted --recipients-file recipient
 stop_processes TERM "$MEMBER_PID"
 overwrite M
-tar --owner=0 --group=0 --numeric-owner -czf "$ROOT/compat/releases/26ac069/corrupt-backups.tar.gz" data plain encrypted identity recipient
+tar --owner=0 --group=0 --numeric-owner -czf "$ROOT/simtest/compat/releases/26ac069/corrupt-backups.tar.gz" data plain encrypted identity recipient

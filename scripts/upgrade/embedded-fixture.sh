@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes compat/releases/COMMIT/embedded.tar.gz: a store that the release's library wrote and did not close, and what it read from it.
+# Writes simtest/compat/releases/COMMIT/embedded.tar.gz: a store that the release's library wrote and did not close, and what it read from it.
 #
 #   scripts/upgrade/embedded-fixture.sh COMMIT
 #
@@ -7,13 +7,13 @@
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
-[[ $# = 1 && -d $ROOT/compat/releases/$1 ]] || usage
+[[ $# = 1 && -d $ROOT/simtest/compat/releases/$1 ]] || usage
 WORK=$(mktemp -d)
 trap 'rm -rf "$WORK"' EXIT
 git -C "$ROOT" archive "$1" | tar -x -C "$WORK"
 cd "$WORK"
 mkdir -p keelson-engine/examples/fixture
-sed 's/\bengine::/keelson_engine::/g' "$ROOT/compat/src/embedded/fixture.rs" >keelson-engine/examples/fixture/fixture.rs
+sed 's/\bengine::/keelson_engine::/g' "$ROOT/simtest/compat/src/embedded/fixture.rs" >keelson-engine/examples/fixture/fixture.rs
 cat >keelson-engine/examples/fixture/main.rs <<'RUST'
 //! Exits without closing the store.
 mod fixture;
@@ -24,4 +24,4 @@ fn main() -> keelson_engine::Result<()> {
 }
 RUST
 cargo run --quiet --locked --target-dir target -p keelson-engine --example fixture >record.txt
-tar --owner=0 --group=0 --numeric-owner -czf "$ROOT/compat/releases/$1/embedded.tar.gz" record.txt store
+tar --owner=0 --group=0 --numeric-owner -czf "$ROOT/simtest/compat/releases/$1/embedded.tar.gz" record.txt store

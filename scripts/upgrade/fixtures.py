@@ -5,9 +5,9 @@
 
 RELEASE is a commit and BINARY its `keelson`, with its `keelson-operator`, `keelson-load` and `simtest` in the same directory.
 Needs etcdctl 3.6 or later on the PATH and six free ports on loopback.
-Writes compat/releases/RELEASE/: each NAME.tar.gz has data or backup directories and record.txt, what the release served
-from them. compat/surface.txt lists its subcommands, flags, routes, metrics and chart values.
-With `unreleased` as RELEASE, it writes only restored.tar.gz, to compat/formats/N/ for the newest version N of BINARY.
+Writes simtest/compat/releases/RELEASE/: each NAME.tar.gz has data or backup directories and record.txt, what the release served
+from them. simtest/compat/surface.txt lists its subcommands, flags, routes, metrics and chart values.
+With `unreleased` as RELEASE, it writes only restored.tar.gz, to simtest/compat/formats/N/ for the newest version N of BINARY.
 """
 
 import base64
@@ -297,7 +297,7 @@ def metrics(cluster: Cluster, kind: str) -> set[str]:
 
 
 def schema_values(root: dict[str, Any], schema: dict[str, Any], path: str) -> Iterator[tuple[str, str]]:
-    """Each value below `path` with each type or constant that it accepts, as compat/src/charts.rs finds them."""
+    """Each value below `path` with each type or constant that it accepts, as simtest/compat/src/charts.rs finds them."""
     if "$ref" in schema:
         schema = root["definitions"][schema["$ref"].split("/")[-1]]
     types = schema.get("type", [])
@@ -411,7 +411,7 @@ def unreleased_format(binary: str, port: int) -> None:
         record(cluster, compacted)
         newest = re.findall(r"^keelson_max_cluster_version (\d+)$", cluster.page("/metrics")[1], re.MULTILINE)[0]
         cluster.kill()
-        out = ROOT / "compat" / "formats" / newest
+        out = ROOT / "simtest" / "compat" / "formats" / newest
         out.mkdir(exist_ok=True)
         cluster.archive(out / "restored.tar.gz", "m1", "unstarted")
 
@@ -466,10 +466,10 @@ def main() -> None:
         return
     if not source(release, "Cargo.toml"):
         sys.exit(f"{release} is not a commit of this repository")
-    out = ROOT / "compat" / "releases" / release
+    out = ROOT / "simtest" / "compat" / "releases" / release
     out.mkdir(parents=True, exist_ok=True)
     lines = record_release(release, binary, port, out)
-    (ROOT / "compat" / "surface.txt").write_text("\n".join(sorted(lines)) + "\n")
+    (ROOT / "simtest" / "compat" / "surface.txt").write_text("\n".join(sorted(lines)) + "\n")
 
 
 if __name__ == "__main__":

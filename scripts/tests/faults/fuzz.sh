@@ -3,25 +3,25 @@
 #
 #   scripts/tests/faults/fuzz.sh [SECONDS for each target, default 600; 0 only builds] [TARGET..., default all]
 #
-# Prints executions and covered edges for each target. The corpus grows in fuzz/corpus/; logs and failing inputs go to
-# fuzz/artifacts/TARGET/. env: JOBS, targets at a time (1).
+# Prints executions and covered edges for each target. The corpus grows in simtest/fuzz/corpus/; logs and failing inputs go to
+# simtest/fuzz/artifacts/TARGET/. env: JOBS, targets at a time (1).
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 seconds=${1:-600}
 targets=("${@:2}")
-[ ${#targets[@]} -gt 0 ] || mapfile -t targets < <(cargo +nightly fuzz list)
+[ ${#targets[@]} -gt 0 ] || mapfile -t targets < <(cargo +nightly fuzz list --fuzz-dir simtest/fuzz)
 
 # The versions that the server ships with.
-cp Cargo.lock fuzz/Cargo.lock
+cp Cargo.lock simtest/fuzz/Cargo.lock
 # The parsers are safe Rust: debug assertions and overflow checks find more than a sanitizer, and cost less.
-cargo +nightly fuzz build --dev --sanitizer none --target-dir fuzz/target
+cargo +nightly fuzz build --fuzz-dir simtest/fuzz --dev --sanitizer none --target-dir simtest/fuzz/target
 [ "$seconds" -gt 0 ] || exit 0
-binaries=fuzz/target/$(rustc +nightly --print host-tuple)/debug
+binaries=simtest/fuzz/target/$(rustc +nightly --print host-tuple)/debug
 
 run() {
-  local corpus=fuzz/corpus/$1 artifacts=fuzz/artifacts/$1
+  local corpus=simtest/fuzz/corpus/$1 artifacts=simtest/fuzz/artifacts/$1
   mkdir -p "$corpus" "$artifacts"
   if ! KEELSON_FUZZ_CORPUS=$corpus "$binaries/$1" "$corpus" -artifact_prefix="$artifacts/" -max_total_time="$seconds" \
     -max_len=16384 -timeout=20 -rss_limit_mb=1024 >"$artifacts/log" 2>&1; then

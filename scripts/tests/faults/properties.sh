@@ -10,7 +10,7 @@ set -euo pipefail
 [[ $# = 2 && $1 =~ ^[1-9][0-9]{0,8}$ && $2 =~ ^[1-9][0-9]{0,8}$ ]] || usage
 cd "$ROOT"
 
-# The tests in `proptest!` blocks, and those of fuzz/mutate.rs.
+# The tests in `proptest!` blocks, and those of simtest/fuzz/mutate.rs.
 # shellcheck disable=SC2016 # awk's fields
 mapfile -t names < <(find . -name target -prune -o -name '*.rs' -exec awk '
   /^ *(proptest::)?proptest! \{$/ { end = $0; sub(/[^ ].*/, "}", end) }

@@ -20,7 +20,7 @@ use tokio::runtime::Runtime;
 
 use crate::common::{settings, soon};
 
-#[path = "../../../fuzz/mutate.rs"]
+#[path = "../../../simtest/fuzz/mutate.rs"]
 mod mutate;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

@@ -287,7 +287,7 @@ fn a_clean_backup_has_only_retained_data() {
 #[test]
 fn the_fixture_of_format_4_restores() {
     let place = Place::new();
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../compat/formats/4/encrypted-backup.tar.gz");
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../simtest/compat/formats/4/encrypted-backup.tar.gz");
     compat::archive::unpack(archive, &place.0);
     let record: serde_json::Value =
         serde_json::from_slice(&std::fs::read(place.path("hashkv.json")).unwrap()).unwrap();

@@ -83,7 +83,7 @@ fn bad_directories_are_rejected_and_a_missing_set_needs_newest_keys() {
 #[test]
 fn the_offline_fixture_gives_every_member_the_same_cluster() {
     let fixture = Fixture::unpack("26b16b3", "two-sets");
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../compat/formats/4/offline-backup.tar.gz");
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../simtest/compat/formats/4/offline-backup.tar.gz");
     compat::archive::unpack(archive, &fixture.dir);
     let cluster = [1, 2, 3, 4, 5, 6].map(|n| format!("m{n}=unix://m{n}:2380")).join(",");
     let ids = [1, 4].map(|n| {

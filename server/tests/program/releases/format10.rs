@@ -1,4 +1,4 @@
-//! The fixture of format version 10, in `compat/formats/10`: a restored member before and after its first start.
+//! The fixture of format version 10, in `simtest/compat/formats/10`: a restored member before and after its first start.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use super::Fixture;
 
 #[tokio::test]
 async fn a_restored_member_opens_before_and_after_its_bump() {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat/formats/10/restored.tar.gz");
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../simtest/compat/formats/10/restored.tar.gz");
     let fixture = Fixture::unpack_file(&archive);
     fixture.serves_and_continues(&[]).await;
 

@@ -1,4 +1,4 @@
-//! The fixtures of format version 4, in `compat/formats/4`. They have the layout of those in `format3`.
+//! The fixtures of format version 4, in `simtest/compat/formats/4`. They have the layout of those in `format3`.
 
 use std::path::Path;
 
@@ -29,6 +29,6 @@ async fn their_backup_is_restored_with_all_its_data() {
 
 fn unpack(name: &str) -> Fixture {
     Fixture::unpack_file(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../compat/formats/4/{name}.tar.gz")),
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../simtest/compat/formats/4/{name}.tar.gz")),
     )
 }

@@ -1,5 +1,5 @@
 //! The current binary on what each release wrote, against what that release served and offered.
-//! `scripts/upgrade/fixtures.py` made the files in `compat/releases`.
+//! `scripts/upgrade/fixtures.py` made the files in `simtest/compat/releases`.
 
 #![allow(clippy::disallowed_methods, reason = "the real binary, seen from outside")]
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]

@@ -2,9 +2,9 @@
 
 #![no_main]
 
-#[path = "../../server/src/tools/wal/fuzz.rs"]
+#[path = "../../../server/src/tools/wal/fuzz.rs"]
 mod body;
-#[path = "../../server/src/tools/wal/mod.rs"]
+#[path = "../../../server/src/tools/wal/mod.rs"]
 mod wal;
 #[macro_use]
 mod target;

@@ -22,8 +22,8 @@ use history::History;
 use pages::Pages;
 
 const TEXT: &str = concat!(
-    include_str!("../../../docs/reference/file-format.md"),
-    include_str!("../../../docs/reference/file-format-index.md"),
+    include_str!("../../../../docs/reference/file-format.md"),
+    include_str!("../../../../docs/reference/file-format-index.md"),
 );
 
 /// Structures that occur in no fixture; only their offsets are checked.
@@ -54,7 +54,7 @@ fn the_pages_decode_a_member_with_three_groups() {
 
 #[test]
 fn the_pages_decode_a_table_with_transfers() {
-    let file = include_bytes!("../../../keelson-engine/tests/golden/transfers.tab");
+    let file = include_bytes!("../../../../keelson-engine/tests/golden/transfers.tab");
     assert_eq!(
         table::transfers(&Pages::parse(TEXT), &bytes::Bytes::from_static(file)),
         [

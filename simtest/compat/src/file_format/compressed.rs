@@ -9,7 +9,7 @@ use super::decode::{Cursor, Value, crc, decode};
 use super::pages::Pages;
 
 pub(super) fn check(pages: &Pages) {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../keelson-engine/tests/golden/compressed");
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../keelson-engine/tests/golden/compressed");
     let read = |file: std::io::Result<std::fs::DirEntry>| {
         let file = file.unwrap();
         (file.file_name().into_string().unwrap(), Bytes::from(std::fs::read(file.path()).unwrap()))

@@ -33,7 +33,7 @@ const NOW: u32 = 1_900_000_000;
 
 /// The certificates of each file in the test data.
 static FILES: LazyLock<BTreeMap<String, Vec<CertificateDer<'static>>>> = LazyLock::new(|| {
-    let files = concat!("\n", include_str!("../../../server/testdata/certificates/files.txt"));
+    let files = concat!("\n", include_str!("../../../../server/testdata/certificates/files.txt"));
     let file = |text: &str| {
         let (name, pem) = text.split_once(".crt\n")?;
         Some((name.to_owned(), CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect()))
@@ -50,7 +50,7 @@ static GENUINE: LazyLock<BTreeSet<Vec<u8>>> = LazyLock::new(|| {
 /// The chains that etcd gave a verdict on, if they parse.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
-    let verdicts = include_str!("../../../server/testdata/certificates/verdicts.txt");
+    let verdicts = include_str!("../../../../server/testdata/certificates/verdicts.txt");
     for line in verdicts.lines().filter(|line| !line.starts_with('#')) {
         let names: Vec<&str> = line.split_whitespace().collect();
         let mut chain = Vec::new();

@@ -15,5 +15,5 @@ pub mod verifier;
 pub mod x509;
 
 #[cfg(test)]
-#[path = "../../fuzz/mutate.rs"]
+#[path = "../../../simtest/fuzz/mutate.rs"]
 mod mutate;

@@ -2,12 +2,12 @@
 
 #![no_main]
 
-#[path = "../../server/src/tools/backup/fuzz.rs"]
+#[path = "../../../server/src/tools/backup/fuzz.rs"]
 mod body;
 #[macro_use]
 mod target;
 
-#[path = "../../server/src/config"]
+#[path = "../../../server/src/config"]
 mod config {
     pub mod ids;
 }
@@ -16,7 +16,7 @@ mod tools {
     pub(crate) use crate::backup;
 }
 
-#[path = "../../server/src/tools/backup"]
+#[path = "../../../server/src/tools/backup"]
 mod backup {
     mod catalogue;
     mod checkpoints;

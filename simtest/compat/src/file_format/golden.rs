@@ -9,7 +9,7 @@ use super::pages::Pages;
 
 /// The lines of all format versions.
 pub(super) fn load() -> String {
-    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../raft/tests/golden")).unwrap();
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../raft/tests/golden")).unwrap();
     let paths =
         files.map(|file| file.unwrap().path()).filter(|path| path.extension() == Some("txt".as_ref()));
     paths.map(|path| std::fs::read_to_string(path).unwrap()).collect()

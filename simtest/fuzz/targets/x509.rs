@@ -5,7 +5,7 @@
 #[macro_use]
 mod target;
 
-#[path = "../../keelson-tls/src"]
+#[path = "../../../libs/keelson-tls/src"]
 mod tls {
     pub(crate) mod x509 {
         #[path = "fuzz.rs"]

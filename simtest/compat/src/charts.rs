@@ -42,7 +42,7 @@ fn the_templates_name_the_values_of_the_last_release() {
 }
 
 fn directory(chart: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../charts").join(chart)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../charts").join(chart)
 }
 
 /// Adds a line for each type or constant that a value at or below `path` accepts. `*` stands for any key or

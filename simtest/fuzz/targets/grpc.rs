@@ -5,7 +5,7 @@
 #[macro_use]
 mod target;
 
-#[path = "../../server/src/api"]
+#[path = "../../../server/src/api"]
 mod api {
     pub(crate) mod deadline;
     mod nested;
@@ -14,7 +14,7 @@ mod api {
     pub(crate) use nested::NestedTxn;
 }
 
-#[path = "../../server/src/protocol"]
+#[path = "../../../server/src/protocol"]
 mod protocol {
     pub(crate) mod error;
     pub(crate) mod limits;
@@ -22,7 +22,7 @@ mod protocol {
     pub(crate) use keelson_proto as pb;
 }
 
-#[path = "../../server/src/serve/request"]
+#[path = "../../../server/src/serve/request"]
 mod request {
     #[path = "fuzz.rs"]
     pub(crate) mod body;
