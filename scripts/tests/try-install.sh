@@ -7,7 +7,7 @@
 #   deb      The Debian package of that binary installs, the unit's command serves etcdctl as the package's user, and the data survives
 #            a reinstall and a purge. The backup timer is off, and its command stores a backup. It passes scripts/checks/package-docs.sh.
 #            Needs root on Debian. systemd itself does not run.
-#   crates   One new crate runs the example of keelson-engine's README against the .crate file, another against the package `engine`.
+#   crates   One new crate runs the example of keelson-engine's README against the .crate file, another against the git URL.
 #
 # Servers run in a private network namespace, and the package goes into a throwaway overlay of this machine's root.
 # env: BINARY is used instead of `cargo install`, and PACKAGE instead of packaging it. OLD_PACKAGE, that of an earlier release, is
@@ -114,13 +114,13 @@ try_backup_timer() {
   inside ln -s /lib/systemd/system/keelson-backup.timer /etc/systemd/system/timers.target.wants
 }
 
-# try_crate LIBRARY DEPENDENCY: a new crate with that line in its manifest runs the README's example.
+# try_crate NAME DEPENDENCY: a new crate with that line in its manifest runs the README's example.
 try_crate() {
   local crate=$WORK/uses-$1
   cargo new --quiet --vcs none "$crate"
   echo "$2" >>"$crate/Cargo.toml"
   # shellcheck disable=SC2016 # Markdown's backticks
-  sed -n '/^```rust/,/^```$/{/^```/!p}' "$WORK"/keelson-engine-*/README.md | sed "s/keelson_engine/$1/" >"$crate/src/main.rs"
+  sed -n '/^```rust/,/^```$/{/^```/!p}' "$WORK"/keelson-engine-*/README.md >"$crate/src/main.rs"
   (cd "$crate" && cargo run --quiet)
   [ -s "$crate/greetings/CURRENT" ]
 }
@@ -167,8 +167,8 @@ for part; do
   crates)
     step cargo package --quiet --locked --no-verify --manifest-path clone/Cargo.toml -p keelson-engine -p keelson-proto -p keelson-tls -p keelson-client
     tar -xzf target/package/keelson-engine-*.crate
-    step try_crate keelson_engine "keelson-engine = { path = \"$WORK/keelson-engine-$(workspace_version)\" }"
-    step try_crate engine "engine = { git = \"$url\" }"
+    step try_crate file "keelson-engine = { path = \"$WORK/keelson-engine-$(workspace_version)\" }"
+    step try_crate git "keelson-engine = { git = \"$url\" }"
     ;;
   esac
 done

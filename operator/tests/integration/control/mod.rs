@@ -398,7 +398,7 @@ async fn routes_of_the_releases_exist() {
     let replica = replica(&Cluster::new(7), "one");
     assert_eq!(replica.answer("/no-such-route").0, 404);
     for path in compat::surface::listed("operator-route") {
-        assert_ne!(replica.answer(&path).0, 404, "{path}");
+        assert_ne!(replica.answer(path).0, 404, "{path}");
     }
 }
 
