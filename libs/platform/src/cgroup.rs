@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use procfs_core::process::MountInfo;
+use procfs_core::{FromRead as _, ProcessCGroups};
+
 /// Limits from this value on mean unlimited: cgroup v1 reports the absence of a limit as a number close to
 /// 2^63.
 const UNLIMITED_BYTES: u64 = 1 << 62;
@@ -15,21 +18,20 @@ pub fn memory_limit_bytes() -> Option<u64> {
 }
 
 fn limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let cgroups = read(Path::new("/proc/self/cgroup"))?;
+    let cgroups = ProcessCGroups::from_read(read(Path::new("/proc/self/cgroup"))?.as_bytes()).ok()?.0;
     let of_mount = |line: &str| {
-        let (mount, file_system) = line.split_once(" - ")?;
-        let (controller, files): (_, &[_]) = match file_system.split(' ').next()? {
-            "cgroup2" => ("", &["memory.max", "memory.high"]),
-            "cgroup" => ("memory", &["memory.limit_in_bytes"]),
+        let mount = MountInfo::from_line(line).ok()?;
+        let has_memory = |names: &[String]| names.iter().any(|name| name == "memory");
+        let (own, files): (_, &[_]) = match &*mount.fs_type {
+            "cgroup2" => (cgroups.iter().find(|it| it.hierarchy == 0)?, &["memory.max", "memory.high"]),
+            "cgroup" => (cgroups.iter().find(|it| has_memory(&it.controllers))?, &["memory.limit_in_bytes"]),
             _ => return None,
         };
-        let mut entries = cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
-        let (_, own) = entries.find(|(names, _)| names.split(',').any(|name| name == controller))?;
-        let mut paths =
-            mount.split(' ').skip(3).map(|path| path.replace(r"\040", " ").replace(r"\134", r"\"));
+        // procfs-core leaves the kernel's escapes in paths.
+        let unescaped = |path: &str| path.replace(r"\040", " ").replace(r"\134", r"\");
         // A container may see only its own subtree.
-        let (root, mount_point) = (paths.next()?, paths.next()?);
-        let levels = Path::new(own).strip_prefix(root).ok()?.ancestors();
+        let (root, mount_point) = (unescaped(&mount.root), unescaped(mount.mount_point.to_str()?));
+        let levels = Path::new(&own.pathname).strip_prefix(root).ok()?.ancestors();
         levels
             .flat_map(|level| files.iter().map(move |file| level.join(file)))
             .filter_map(|file| read(&Path::new(&mount_point).join(file))?.trim().parse::<u64>().ok())

@@ -3,6 +3,8 @@
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
+use procfs_core::process::MountInfo;
+
 /// Whether `path`, which need not exist, is in a directory that systemd deletes when this process's service
 /// stops. Follows symbolic links. False without `/proc`.
 #[must_use]
@@ -10,22 +12,21 @@ pub fn is_in_private_tmp(path: &Path) -> bool {
     mount_of(path).is_some_and(|mount| is_private(&mount))
 }
 
-/// The line of `/proc/self/mountinfo` for the nearest ancestor of `path` that exists.
+/// The mount of the nearest ancestor of `path` that exists.
 #[expect(clippy::disallowed_methods, reason = "only the directory's mount is needed")]
-fn mount_of(path: &Path) -> Option<String> {
+fn mount_of(path: &Path) -> Option<MountInfo> {
     // An unrelated mount point need not be UTF-8.
     let read = |path: &str| Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned());
     let path = std::path::absolute(path).ok()?;
     let directory = std::fs::File::open(path.ancestors().find(|path| path.is_dir())?).ok()?;
     let info = read(&format!("/proc/self/fdinfo/{}", directory.as_raw_fd()))?;
-    let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?.trim();
-    read("/proc/self/mountinfo")?.lines().find(|line| line.split(' ').next() == Some(id)).map(str::to_owned)
+    let id: i32 = info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?.trim().parse().ok()?;
+    read("/proc/self/mountinfo")?.lines().flat_map(MountInfo::from_line).find(|mount| mount.mnt_id == id)
 }
 
-fn is_private(mount: &str) -> bool {
-    let fields: Vec<_> = mount.split(' ').collect();
-    let [_, _, _, root, mount_point, ..] = fields[..] else { return false };
-    matches!(mount_point, "/tmp" | "/var/tmp") && root.contains("/systemd-private-")
+fn is_private(mount: &MountInfo) -> bool {
+    matches!(mount.mount_point.to_str(), Some("/tmp" | "/var/tmp"))
+        && mount.root.contains("/systemd-private-")
 }
 
 #[cfg(test)]
@@ -46,11 +47,8 @@ mod tests {
             ("/srv/backups", "/var/tmp/backups", false, "BindPaths below the private directory"),
             ("/", "/", false, "any other directory"),
         ] {
-            assert_eq!(
-                is_private(&format!("61 25 254:0 {root} {mount_point} rw - ext4 /dev/vda rw")),
-                want,
-                "{why}"
-            );
+            let line = format!("61 25 254:0 {root} {mount_point} rw - ext4 /dev/vda rw");
+            assert_eq!(is_private(&MountInfo::from_line(&line).unwrap()), want, "{why}");
         }
     }
 
@@ -58,6 +56,6 @@ mod tests {
     #[test]
     fn a_missing_directory_is_on_the_mount_of_its_ancestor() {
         let mount = mount_of(Path::new("/proc/missing/backups")).unwrap();
-        assert_eq!(mount.split(' ').nth(4), Some("/proc"));
+        assert_eq!(mount.mount_point, Path::new("/proc"));
     }
 }

@@ -1,7 +1,7 @@
 //! Process metrics, read from `/proc/self` at each scrape.
 
-use std::str::FromStr;
-
+use procfs_core::process::{Limit, LimitValue, Limits, Stat, Status};
+use procfs_core::{ExplicitSystemInfo, FromRead as _, FromReadSI as _, KernelStats};
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{MetricFamily, MetricType};
 
@@ -38,7 +38,7 @@ const TABLE: &Table = &[
 ];
 
 /// The kernel's unit of CPU time in `/proc`, which is the same on all supported platforms.
-const TICKS_PER_SECOND: f64 = 100.0;
+const TICKS_PER_SECOND: u64 = 100;
 
 /// Collects the process metrics from `/proc/self`.
 #[derive(Clone)]
@@ -58,81 +58,58 @@ impl Collector for ProcessCollector {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-        let process = Process {
-            stat: read("/proc/self/stat"),
-            limits: read("/proc/self/limits"),
-            kernel: read("/proc/stat"),
-            status: read("/proc/self/status"),
-            network: read("/proc/self/net/netstat"),
-        };
+        let (stat, status) =
+            (Stat::from_file("/proc/self/stat").ok(), Status::from_file("/proc/self/status").ok());
+        let limits = Limits::from_file("/proc/self/limits").ok();
+        let network = std::fs::read_to_string("/proc/self/net/netstat").unwrap_or_default();
         let open = std::fs::read_dir("/proc/self/fd").map(|files| files.count());
-        families(TABLE, |name| match name {
-            // Exclude the descriptor that reads the directory.
-            "process_open_fds" | "os_fd_used" => open.as_ref().ok().map(|&n| n.saturating_sub(1) as f64),
-            "process_max_fds" | "os_fd_limit" => process.limit("Max open files"),
-            "process_virtual_memory_max_bytes" => process.limit("Max address space"),
-            "process_network_receive_bytes_total" => process.network_bytes("InOctets"),
-            "process_network_transmit_bytes_total" => process.network_bytes("OutOctets"),
-            "process_cpu_seconds_total" => process.cpu_seconds(),
-            "process_virtual_memory_bytes" => process.memory_bytes("VmSize:"),
-            "process_resident_memory_bytes" => process.memory_bytes("VmRSS:"),
-            "process_start_time_seconds" => process.start_seconds(),
-            _ => None,
+        families(TABLE, |name| {
+            Some(match name {
+                // Exclude the descriptor that reads the directory.
+                "process_open_fds" | "os_fd_used" => open.as_ref().ok()?.saturating_sub(1) as f64,
+                "process_max_fds" | "os_fd_limit" => soft(&limits.as_ref()?.max_open_files),
+                "process_virtual_memory_max_bytes" => soft(&limits.as_ref()?.max_address_space),
+                "process_network_receive_bytes_total" => network_bytes(&network, "InOctets")?,
+                "process_network_transmit_bytes_total" => network_bytes(&network, "OutOctets")?,
+                "process_cpu_seconds_total" => seconds(stat.as_ref().map(|it| it.utime + it.stime)?),
+                "process_virtual_memory_bytes" => stat.as_ref()?.vsize as f64,
+                "process_resident_memory_bytes" => (status.as_ref()?.vmrss? * 1024) as f64,
+                "process_start_time_seconds" => boot_seconds()? + seconds(stat.as_ref()?.starttime),
+                _ => return None,
+            })
         })
     }
 }
 
-/// The contents of the `/proc` files.
-struct Process {
-    stat: String,
-    limits: String,
-    kernel: String,
-    status: String,
-    network: String,
+fn seconds(ticks: u64) -> f64 {
+    ticks as f64 / TICKS_PER_SECOND as f64
 }
 
-impl Process {
-    /// Field `n` of `/proc/self/stat`, numbered as in proc(5). Parsing starts after the process name, which
-    /// may contain any character.
-    fn stat<T: FromStr>(&self, n: usize) -> Option<T> {
-        let (_, fields) = self.stat.rsplit_once(')')?;
-        fields.split_whitespace().nth(n - 3)?.parse().ok()
-    }
+fn boot_seconds() -> Option<f64> {
+    // The boot time depends on none of these.
+    let system = ExplicitSystemInfo {
+        boot_time_secs: 0,
+        ticks_per_second: TICKS_PER_SECOND,
+        page_size: 0,
+        is_little_endian: true,
+    };
+    Some(KernelStats::from_file("/proc/stat", &system).ok()?.btime as f64)
+}
 
-    fn cpu_seconds(&self) -> Option<f64> {
-        Some((self.stat::<f64>(14)? + self.stat::<f64>(15)?) / TICKS_PER_SECOND)
+fn soft(limit: &Limit) -> f64 {
+    match limit.soft_limit {
+        LimitValue::Unlimited => u64::MAX as f64,
+        LimitValue::Value(value) => value as f64,
     }
+}
 
-    fn start_seconds(&self) -> Option<f64> {
-        let boot: f64 =
-            self.kernel.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()?;
-        Some(boot + self.stat::<f64>(22)? / TICKS_PER_SECOND)
-    }
-
-    fn memory_bytes(&self, name: &str) -> Option<f64> {
-        let line = self.status.lines().find_map(|line| line.strip_prefix(name))?;
-        let kib: f64 = line.split_whitespace().next()?.parse().ok()?;
-        Some(kib * 1024.0)
-    }
-
-    /// A soft limit; `u64::MAX` if unlimited.
-    fn limit(&self, name: &str) -> Option<f64> {
-        let line = self.limits.lines().find_map(|line| line.strip_prefix(name))?;
-        match line.split_whitespace().next()? {
-            "unlimited" => Some(u64::MAX as f64),
-            number => number.parse().ok(),
-        }
-    }
-
-    /// The `IpExt` counter `name`. One line has the names, and the next has the values. It covers the whole
-    /// network namespace, as in etcd.
-    fn network_bytes(&self, name: &str) -> Option<f64> {
-        let mut lines = self.network.lines().filter_map(|line| line.strip_prefix("IpExt:"));
-        let (names, values) = (lines.next()?, lines.next()?);
-        let position = names.split_whitespace().position(|other| other == name)?;
-        values.split_whitespace().nth(position)?.parse().ok()
-    }
+/// The `IpExt` counter `name` of `netstat`, a file that procfs-core does not parse. One line has the names, and
+/// the next has the values. It covers the whole network namespace, as in etcd.
+fn network_bytes(netstat: &str, name: &str) -> Option<f64> {
+    let mut lines = netstat.lines().filter_map(|line| line.strip_prefix("IpExt:"));
+    let (names, values) = (lines.next()?, lines.next()?);
+    let position = names.split_whitespace().position(|other| other == name)?;
+    values.split_whitespace().nth(position)?.parse().ok()
 }
 
 #[cfg(test)]
@@ -152,26 +129,11 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_blanks_and_brackets_shifts_nothing() {
-        let fields = "7 (a) b) S 1 2 3 4 5 6 7 8 9 10 150 50 13 14 15 16 17 18 1000 rest";
-        let process = Process {
-            stat: fields.to_owned(),
-            limits: "Max open files            1024                 4096                 files\n\
-                     Max address space         unlimited            unlimited            bytes\n"
-                .to_owned(),
-            kernel: "cpu 1\nbtime 100\n".to_owned(),
-            status: "VmSize:\t   8 kB\nVmRSS:\t   4 kB\n".to_owned(),
-            network: "TcpExt: A InOctets\nTcpExt: 1 2\nIpExt: A InOctets OutOctets\nIpExt: 1 5 6\n"
-                .to_owned(),
-        };
-        assert_eq!(process.cpu_seconds(), Some(2.0));
-        assert_eq!(process.start_seconds(), Some(110.0));
-        assert_eq!(process.memory_bytes("VmRSS:"), Some(4096.0));
-        assert_eq!(process.limit("Max open files"), Some(1024.0), "the soft limit");
-        assert_eq!(process.limit("Max address space"), Some(18_446_744_073_709_551_615.0), "none");
+    fn network_bytes_are_those_of_ip() {
+        let netstat = "TcpExt: A InOctets\nTcpExt: 1 2\nIpExt: A InOctets OutOctets\nIpExt: 1 5 6\n";
         assert_eq!(
-            (process.network_bytes("InOctets"), process.network_bytes("OutOctets")),
-            (Some(5.0), Some(6.0))
+            ["InOctets", "OutOctets"].map(|name| network_bytes(netstat, name)),
+            [Some(5.0), Some(6.0)]
         );
     }
 }
