@@ -110,9 +110,7 @@ impl StoredOp {
         }
         let (file, offset) = (FileId::segment(segment), body_offset + value_at);
         let len = u32::try_from(value.len()).expect("a value lies in one batch");
-        Some(Value::Pointer(
-            Pointer { file, offset, len, crc: *value_crc }.with_compression(self.compression),
-        ))
+        Some(Value::Pointer(Pointer::new(file, offset, len, *value_crc).with_compression(self.compression)))
     }
 }
 

@@ -60,15 +60,18 @@ pub enum Error {
     Full(String),
     /// An I/O operation failed. After a failed write or sync of the log, all writes fail until the store is reopened.
     #[error("disk error on {file}: {reason}")]
+    #[non_exhaustive]
     Io {
         /// Name of the file within the data directory, or the directory's path.
         file: String,
         /// The operating system's error message.
         reason: String,
+        /// What has failed. The methods of [`Error`] classify it.
+        cause: Cause,
     },
     /// The directory cannot be opened, or the call is not allowed, such as a write to a read-only store. The text gives the cause.
     #[error("{0}")]
-    Refused(String),
+    Refused(Refusal),
     /// The feed was ended by [`FeedCanceller::cancel`](crate::db::FeedCanceller::cancel).
     #[error("the feed was cancelled")]
     Cancelled,
@@ -87,7 +90,13 @@ impl Error {
         if is_full(source) {
             return Error::Full(file.to_owned());
         }
-        Error::Io { file: file.to_owned(), reason: reason(source) }
+        Error::Io { file: file.to_owned(), reason: source.to_string(), cause: Cause::of(source) }
+    }
+
+    /// An [`Error::Refused`] with no I/O error behind it.
+    #[must_use]
+    pub fn refused(text: impl Into<String>) -> Self {
+        Error::Refused(Refusal { text: text.into(), kind: None })
     }
 
     /// The kind of the I/O error behind this one; `None` if there is none, as for a conflict or corruption.
@@ -104,10 +113,8 @@ impl Error {
     pub fn io_kind(&self) -> Option<ErrorKind> {
         match self {
             Error::Full(_) => Some(ErrorKind::StorageFull),
-            Error::Io { .. } => Some(self.io_cause().map_or(ErrorKind::Other, Cause::kind)),
-            Error::Refused(text) => Cause::decode(text)
-                .map(Cause::kind)
-                .or(text.ends_with(IN_USE).then_some(ErrorKind::WouldBlock)),
+            Error::Io { cause, .. } => Some(cause.kind()),
+            Error::Refused(refusal) => refusal.kind,
             _ => None,
         }
     }
@@ -126,25 +133,34 @@ impl Error {
     }
 
     fn io_cause(&self) -> Option<Cause> {
-        let Error::Io { reason, .. } = self else { return None };
-        Cause::decode(reason)
+        if let Error::Io { cause, .. } = self { Some(*cause) } else { None }
     }
 
     /// An [`Error::Refused`] whose [`Error::io_kind`] is `kind`.
-    pub(crate) fn refused(text: &str, kind: ErrorKind) -> Self {
-        Error::Refused(format!("{text} ({kind})"))
+    pub(crate) fn refused_as(kind: ErrorKind, text: impl Into<String>) -> Self {
+        Error::Refused(Refusal { text: text.into(), kind: Some(kind) })
     }
 }
 
-/// The suffix of the error message for a locked directory.
-pub(crate) const IN_USE: &str = "is in use by another process, or already open in this one";
+/// The reason for an [`Error::Refused`]. It dereferences to its text.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{text}")]
+pub struct Refusal {
+    text: String,
+    kind: Option<ErrorKind>,
+}
 
-/// The cause of an I/O error. All classification is defined on this type.
-///
-/// [`Error::Io`] is part of the released API and cannot gain a field, so [`Error::io`] appends the cause to its text, and [`Cause::decode`]
-/// parses it back. Invariant: no [`Error::Refused`] ends with a path, a key or other user-supplied text.
+impl std::ops::Deref for Refusal {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.text
+    }
+}
+
+/// The cause of an I/O error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub enum Cause {
     /// An error number of the operating system.
     Os(i32),
     /// An error without a number.
@@ -154,19 +170,6 @@ pub(crate) enum Cause {
 impl Cause {
     fn of(source: &std::io::Error) -> Self {
         source.raw_os_error().map_or(Cause::Kind(source.kind()), Cause::Os)
-    }
-
-    /// Parses the cause from the end of `text`: either `(os error N)` or the description of an `ErrorKind`.
-    pub(crate) fn decode(text: &str) -> Option<Self> {
-        let last =
-            text.strip_suffix(')').and_then(|text| text.rsplit_once(" (")).map_or(text, |(_, last)| last);
-        if let Some(code) = last.strip_prefix("os error ") {
-            return code.parse().ok().map(Cause::Os);
-        }
-        // Kinds cannot be enumerated, but all others have an error number.
-        let without_code = [ErrorKind::UnexpectedEof, ErrorKind::InvalidData, ErrorKind::WriteZero];
-        let mut kinds = without_code.into_iter().chain((1..256).map(|code| Cause::Os(code).kind()));
-        kinds.find(|kind| kind.to_string() == last).map(Cause::Kind)
     }
 
     /// Whether the process lacked descriptors, memory or permission.
@@ -179,7 +182,7 @@ impl Cause {
         matches!(self, Cause::Os(libc::EMFILE | libc::ENFILE))
     }
 
-    fn is_corruption(self) -> bool {
+    pub(crate) fn is_corruption(self) -> bool {
         match self {
             Cause::Os(libc::EIO | libc::EBADMSG) => true,
             // Corrupt metadata in ext4 and XFS, a checksum in ZFS, and the block layer's medium and integrity errors.
@@ -197,14 +200,6 @@ impl Cause {
             Cause::Kind(kind) => kind,
         }
     }
-}
-
-/// The text of `source`, from which [`Cause::decode`] restores its cause.
-pub(crate) fn reason(source: &std::io::Error) -> String {
-    let text = source.to_string();
-    // A custom message may end with a path or a key that looks like another cause.
-    let decoded = Cause::decode(&text).unwrap_or(Cause::Kind(ErrorKind::Other));
-    if decoded == Cause::of(source) { text } else { format!("{text} ({})", source.kind()) }
 }
 
 /// Whether an I/O error indicates corruption, by the rules of [`Error::is_corruption`].
@@ -232,26 +227,7 @@ mod tests {
             assert_eq!(Error::io("a file", &source).io_kind(), Some(source.kind()), "{source:?}");
         }
         assert_eq!(Error::Conflict.io_kind(), None);
-        assert_eq!(Error::Refused("another format".to_owned()).io_kind(), None);
-    }
-
-    #[test]
-    fn text_does_not_decide_the_cause() {
-        let uncategorized = std::io::Error::from_raw_os_error(libc::EMFILE).kind();
-        for text in [
-            "os error 5",
-            "a (os error 5)",
-            "a (os error 24)",
-            "a (invalid data)",
-            "entity not found",
-            IN_USE,
-        ] {
-            for kind in [ErrorKind::Other, ErrorKind::TimedOut, uncategorized] {
-                let error = Error::io(text, &std::io::Error::new(kind, text));
-                assert_eq!(error.io_kind(), Some(kind), "{error}");
-                assert!(!error.is_corruption() && !error.is_descriptor_shortage(), "{error}");
-            }
-        }
+        assert_eq!(Error::refused("another format").io_kind(), None);
     }
 
     #[test]
@@ -276,7 +252,7 @@ mod tests {
         ] {
             assert_eq!(Error::io("a file", &source).is_corruption(), want, "{why}");
         }
-        assert!(!Error::refused("no store", ErrorKind::NotFound).is_corruption());
+        assert!(!Error::refused_as(ErrorKind::NotFound, "no store").is_corruption());
     }
 
     #[test]

@@ -97,7 +97,7 @@ pub use self::{
     compression::CompressionOptions,
     db::{Db, DbOptions, Keyspace, OpenOptions},
     engine::{Options, Stats, Work},
-    error::{Error, Result},
+    error::{Cause, Error, Refusal, Result},
     log::LogOptions,
     table::{KeyMeta, KeyRange},
     types::{Revision, Value},

@@ -91,12 +91,7 @@ impl DictionaryRecord {
     pub(crate) fn load(&self, runs: &Runs) -> Result<Dictionary> {
         let offset = HEADER_LEN as u32;
         let corrupt = |reason| corrupt(&crate::run::file_name(self.run), offset.into(), reason);
-        let bytes = match runs.value(&Pointer {
-            file: FileId::run(self.run),
-            offset,
-            len: self.len,
-            crc: self.crc,
-        }) {
+        let bytes = match runs.value(&Pointer::new(FileId::run(self.run), offset, self.len, self.crc)) {
             Err(Error::Corrupt { .. }) => return Err(corrupt("dictionary checksum mismatch")),
             read => read?,
         };

@@ -1,10 +1,7 @@
 //! The nouns shared by log, tables and reads.
 
-use std::sync::LazyLock;
-
-use std::cmp::Ordering;
-use std::hash::{Hash, Hasher};
 use std::num::NonZeroU32;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 
@@ -40,12 +37,9 @@ pub enum Space {
 
 /// Identifies a value file: a log segment, where every value is first written, or a run, to which values move when their segment is mostly
 /// garbage. IDs are local to this member, and never reused.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileId {
     number: u32,
-    /// The compression of the value that the enclosing [`Pointer`] refers to. It is stored here because that struct's public fields are
-    /// fixed by a release. Comparisons ignore it.
-    compression: Option<Compression>,
 }
 
 impl FileId {
@@ -59,7 +53,7 @@ impl FileId {
     #[must_use]
     pub fn segment(uid: u32) -> Self {
         assert!(uid < FileId::RUN, "segment {uid}");
-        FileId::numbered(uid)
+        FileId { number: uid }
     }
 
     /// The run `uid`.
@@ -69,7 +63,7 @@ impl FileId {
     #[must_use]
     pub fn run(uid: u32) -> Self {
         assert!(uid < FileId::RUN, "run {uid}");
-        FileId::numbered(uid | FileId::RUN)
+        FileId { number: uid | FileId::RUN }
     }
 
     /// The segment's uid; `None` if the file is a run.
@@ -91,37 +85,7 @@ impl FileId {
 
     /// Decodes a file id from its on-disk encoding.
     pub(crate) fn decode(number: u32) -> Self {
-        FileId::numbered(number.rotate_right(1))
-    }
-
-    fn numbered(number: u32) -> Self {
-        FileId { number, compression: None }
-    }
-}
-
-impl PartialEq for FileId {
-    fn eq(&self, other: &Self) -> bool {
-        self.number == other.number
-    }
-}
-
-impl Eq for FileId {}
-
-impl PartialOrd for FileId {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for FileId {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.number.cmp(&other.number)
-    }
-}
-
-impl Hash for FileId {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.number.hash(state);
+        FileId { number: number.rotate_right(1) }
     }
 }
 
@@ -157,7 +121,7 @@ impl Compression {
 }
 
 /// The location and checksum of a stored value.
-#[derive(Debug, Clone, Copy, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pointer {
     /// The file that holds the value.
     pub file: FileId,
@@ -167,32 +131,27 @@ pub struct Pointer {
     pub len: u32,
     /// CRC-32 of the stored bytes.
     pub crc: u32,
-}
-
-impl PartialEq for Pointer {
-    fn eq(&self, other: &Self) -> bool {
-        let fields = |it: &Pointer| (it.file, it.offset, it.len, it.crc, it.compression());
-        fields(self) == fields(other)
-    }
+    /// How the value is compressed; `None` if it is not.
+    pub compression: Option<Compression>,
 }
 
 impl Pointer {
-    /// How the value is compressed; `None` if it is not.
+    /// A pointer to a value that is not compressed.
     #[must_use]
-    pub fn compression(&self) -> Option<Compression> {
-        self.file.compression
+    pub fn new(file: FileId, offset: u32, len: u32, crc: u32) -> Self {
+        Pointer { file, offset, len, crc, compression: None }
     }
 
     /// The same pointer with the given compression.
     #[must_use]
     pub fn with_compression(self, compression: Option<Compression>) -> Self {
-        Pointer { file: FileId { compression, ..self.file }, ..self }
+        Pointer { compression, ..self }
     }
 
     /// A pointer to the same stored bytes after they were moved to `offset` in `file`.
     #[must_use]
     pub fn moved_to(self, file: FileId, offset: u32) -> Self {
-        Pointer { file, offset, ..self }.with_compression(self.compression())
+        Pointer { file, offset, ..self }
     }
 
     /// The file and the offset as one number. The values of a file have ascending locations.
@@ -204,7 +163,7 @@ impl Pointer {
     /// A pointer to the `len` stored bytes at a [location](Pointer::location), without their compression.
     #[must_use]
     pub fn at(location: u64, len: u32, crc: u32) -> Self {
-        Pointer { file: FileId::decode((location >> 32) as u32), offset: location as u32, len, crc }
+        Pointer::new(FileId::decode((location >> 32) as u32), location as u32, len, crc)
     }
 
     /// Whether `value` matches the pointer's length and checksum.
@@ -236,7 +195,7 @@ impl Value {
         match self {
             Value::Inline(bytes) => bytes.len(),
             Value::Pointer(pointer) => {
-                pointer.compression().map_or(pointer.len, Compression::original_len) as usize
+                pointer.compression.map_or(pointer.len, Compression::original_len) as usize
             }
         }
     }
@@ -246,7 +205,7 @@ impl Value {
     pub fn compression(&self) -> Option<Compression> {
         match self {
             Value::Inline(_) => None,
-            Value::Pointer(pointer) => pointer.compression(),
+            Value::Pointer(pointer) => pointer.compression,
         }
     }
 

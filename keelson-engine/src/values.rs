@@ -105,7 +105,7 @@ impl Values {
         self.many(&pointers, &mut read)?;
         let mut dictionary = None;
         for (pointer, bytes) in pointers.iter().zip(&mut read) {
-            if let Some(compression) = pointer.compression() {
+            if let Some(compression) = pointer.compression {
                 *bytes = self.dictionaries.decompress(bytes, compression, &mut dictionary)?;
             }
         }

@@ -62,12 +62,12 @@ impl Node {
                 let Change::Put { create, version, lease, value, value_crc, value_at } = op.change else {
                     continue;
                 };
-                let pointer = Pointer {
-                    file: FileId::segment(entry.segment),
-                    offset: entry.body_offset + value_at,
-                    len: value.len() as u32,
-                    crc: value_crc,
-                };
+                let pointer = Pointer::new(
+                    FileId::segment(entry.segment),
+                    entry.body_offset + value_at,
+                    value.len() as u32,
+                    value_crc,
+                );
                 writes.push(Write {
                     space: Space::Kv,
                     key: op.key,

@@ -188,11 +188,8 @@ mod tests {
             (&[(2, 1, 5), (1, 70, 5)], &[(64, 128), (0, 64)], "two files"),
             (&[(1, 0, 500), (1, 500, 900)], &[(0, 512), (448, 1408)], "too long for one read"),
         ] {
-            let pointer = |&(uid, offset_kib, len_kib): &(u32, u32, u32)| Pointer {
-                file: FileId::segment(uid),
-                offset: offset_kib << 10,
-                len: len_kib << 10,
-                crc: 0,
+            let pointer = |&(uid, offset_kib, len_kib): &(u32, u32, u32)| {
+                Pointer::new(FileId::segment(uid), offset_kib << 10, len_kib << 10, 0)
             };
             let extents = Extent::plan(values.iter().map(pointer).enumerate().collect());
             let kib: Vec<_> = extents.iter().map(|it| (it.bytes.start >> 10, it.bytes.end >> 10)).collect();

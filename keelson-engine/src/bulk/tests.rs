@@ -166,7 +166,7 @@ fn value(number: u32) -> Vec<u8> {
 
 fn pointer(number: u32) -> Pointer {
     let crc = crc32fast::hash(&value(number));
-    Pointer { file: FileId::run(1), offset: number * VALUE_BYTES, len: VALUE_BYTES, crc }
+    Pointer::new(FileId::run(1), number * VALUE_BYTES, VALUE_BYTES, crc)
 }
 
 /// Stages the values in `order` with temporary files on `temporary`. Returns the source's disk too.

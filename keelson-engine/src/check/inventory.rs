@@ -183,7 +183,7 @@ pub fn dictionaries(disk: &Arc<dyn Disk>) -> Result<Vec<DictionaryContent>> {
 
 fn open_manifest(disk: &Arc<dyn Disk>, names: &[String]) -> Result<Manifest> {
     Manifest::open(Arc::clone(disk), names)?
-        .ok_or_else(|| Error::Refused("no store in this directory: CURRENT is missing".to_owned()))
+        .ok_or_else(|| Error::refused("no store in this directory: CURRENT is missing".to_owned()))
 }
 
 fn table_content(table: &Table) -> TableContent {

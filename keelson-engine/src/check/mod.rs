@@ -27,7 +27,7 @@ pub use whole::{Report, check};
 
 use crate::error::{Cause, Error};
 
-/// The prefix of a [`Damage`]'s reason that marks it as a failed read.
+/// The prefix of a [`Damage`]'s reason if a read has failed.
 const IO_ERROR: &str = "I/O error: ";
 
 /// Data that is corrupt, or [could not be read](Damage::is_io_error).
@@ -39,6 +39,8 @@ pub struct Damage {
     pub offset: u64,
     /// A description of the corruption or read error.
     pub reason: String,
+    /// The cause of a failed read; `None` for corrupt content.
+    pub cause: Option<Cause>,
 }
 
 /// Progress of a check.
@@ -55,32 +57,41 @@ pub struct Progress<'a> {
 }
 
 impl Damage {
+    /// Corrupt content.
+    #[must_use]
+    pub fn new(file: impl Into<String>, offset: u64, reason: impl Into<String>) -> Self {
+        Damage { file: file.into(), offset, reason: reason.into(), cause: None }
+    }
+
     /// Whether this reports a failed read rather than corrupt content. The data may then be intact.
     #[must_use]
     pub fn is_io_error(&self) -> bool {
-        self.reason.starts_with(IO_ERROR)
+        self.cause.is_some()
     }
 
     /// Whether the read failed because the process lacked descriptors, memory or permission. Unlike a bad
     /// sector, such a failure needs no repair of the file.
     #[must_use]
     pub fn is_process_error(&self) -> bool {
-        self.reason.strip_prefix(IO_ERROR).and_then(Cause::decode).is_some_and(Cause::is_process_error)
+        self.cause.is_some_and(Cause::is_process_error)
     }
 
     /// The I/O error behind this report, unless it [shows corruption](Error::is_corruption).
     pub(crate) fn failed_call(&self) -> Option<Error> {
-        let reason = self.reason.strip_prefix(IO_ERROR)?.to_owned();
-        Some(Error::Io { file: self.file.clone(), reason }).filter(|error| !error.is_corruption())
+        let cause = self.cause.filter(|cause| !cause.is_corruption())?;
+        let reason = self.reason.trim_start_matches(IO_ERROR).to_owned();
+        Some(Error::Io { file: self.file.clone(), reason, cause })
     }
 }
 
 impl From<Error> for Damage {
     fn from(error: Error) -> Self {
         match error {
-            Error::Corrupt { file, offset, reason } => Damage { file, offset, reason: reason.to_owned() },
-            Error::Io { file, reason } => Damage { file, offset: 0, reason: format!("{IO_ERROR}{reason}") },
-            other => Damage { file: String::new(), offset: 0, reason: other.to_string() },
+            Error::Corrupt { file, offset, reason } => Damage::new(file, offset, reason),
+            Error::Io { file, reason, cause } => {
+                Damage { file, offset: 0, reason: format!("{IO_ERROR}{reason}"), cause: Some(cause) }
+            }
+            other => Damage::new("", 0, other.to_string()),
         }
     }
 }

@@ -116,20 +116,15 @@ impl SumsWalk {
 
     fn end_key(&mut self, found: &mut Vec<Damage>) {
         if let Some((revision, sum)) = wrong_sum(&self.of_key, self.compacted) {
-            found.push(Damage {
+            found.push(Damage::new(
                 // The faulty table is unknown. Report the oldest, which holds the most data.
-                file: self
-                    .tables
-                    .iter()
-                    .last()
-                    .map(|table| file_name(table.record().uid))
-                    .unwrap_or_default(),
-                offset: 0,
-                reason: format!(
+                self.tables.iter().last().map(|table| file_name(table.record().uid)).unwrap_or_default(),
+                0,
+                format!(
                     "the weights of key {:?} sum to {sum} at revision {revision}",
                     String::from_utf8_lossy(&self.key)
                 ),
-            });
+            ));
         }
         if self.space == Space::Kv && self.of_key.first().is_some_and(|(_, _, is_put)| *is_put) {
             self.keys += 1;

@@ -65,10 +65,10 @@ pub fn check(disk: &Arc<dyn Disk>, progress: &mut dyn FnMut(Progress<'_>)) -> Re
         Ok(Some(manifest)) => Some(manifest),
         Ok(None) if names.iter().any(|name| is_data_file(name)) => {
             let reason = "file is missing, but tables or segments exist".to_owned();
-            report.damages.push(Damage { file: CURRENT.to_owned(), offset: 0, reason });
+            report.damages.push(Damage::new(CURRENT, 0, reason));
             None
         }
-        Ok(None) => return Err(Error::Refused("no store in this directory: CURRENT is missing".to_owned())),
+        Ok(None) => return Err(Error::refused("no store in this directory: CURRENT is missing".to_owned())),
         Err(error @ (Error::Refused(_) | Error::Io { .. })) => return Err(error),
         Err(error) => {
             report.damages.push(error.into());
@@ -81,7 +81,7 @@ pub fn check(disk: &Arc<dyn Disk>, progress: &mut dyn FnMut(Progress<'_>)) -> Re
         if decoded.is_none() {
             let reason = "failed to decode log checkpoint".to_owned();
             let file = manifest.as_ref().map(Manifest::name).unwrap_or_default();
-            report.damages.push(Damage { file, offset: 0, reason });
+            report.damages.push(Damage::new(file, 0, reason));
         }
         decoded
     });
@@ -130,15 +130,15 @@ fn check_boundary(state: &State, log: &LogContent, report: &mut Report) {
     for (group, bounds) in &log.groups {
         let applied = state.applied.groups.get(group).copied().unwrap_or(0);
         if bounds.last.1 < applied {
-            report.damages.push(Damage {
-                file: log.segments.last().map(|segment| segment.file.clone()).unwrap_or_default(),
-                offset: log.segments.last().map_or(0, |segment| segment.used_bytes),
-                reason: format!(
+            report.damages.push(Damage::new(
+                log.segments.last().map(|segment| segment.file.clone()).unwrap_or_default(),
+                log.segments.last().map_or(0, |segment| segment.used_bytes),
+                format!(
                     "the log of group {group} ends at entry {}, but the tables cover entries up to \
                      {applied}",
                     bounds.last.1
                 ),
-            });
+            ));
         }
     }
 }
@@ -160,7 +160,7 @@ fn check_runs(
         let opened =
             Run::open(disk, *record).and_then(|run| Ok((run, RunScan::new(Run::open(disk, *record)?)?)));
         match opened {
-            Err(Error::Refused(text)) => return Err(Error::Refused(text)),
+            Err(error @ Error::Refused(_)) => return Err(error),
             Err(error) => report.damages.push(error.into()),
             Ok((run, mut scan)) => {
                 let mut found = Vec::new();
@@ -192,7 +192,7 @@ fn check_tables(
         let before = report.damages.len();
         progress(Progress { stage: "tables", file: &name, done, total });
         match Table::open(disk, *record, new_cache(0)) {
-            Err(Error::Refused(text)) => return Err(Error::Refused(text)),
+            Err(error @ Error::Refused(_)) => return Err(error),
             Err(error) => report.damages.push(error.into()),
             Ok(table) => {
                 let table = Arc::new(table);
@@ -200,7 +200,7 @@ fn check_tables(
                     |id: &&u32| **id != 0 && state.dictionaries.iter().all(|kept| kept.id != **id);
                 for id in table.footer().dictionaries.iter().filter(is_missing) {
                     let reason = format!("referenced dictionary {id} is missing");
-                    report.damages.push(Damage { file: name.clone(), offset: 0, reason });
+                    report.damages.push(Damage::new(name.clone(), 0, reason));
                 }
                 check_blocks(&table, report, &mut |position| {
                     progress(Progress { stage: "tables", file: &name, done: done + position, total });
@@ -248,7 +248,7 @@ fn check_versions(
         Err(table) => {
             let file = file_name(table.record().uid);
             let reason = "key range overlaps another table of its level".to_owned();
-            report.damages.push(Damage { file, offset: 0, reason });
+            report.damages.push(Damage::new(file, 0, reason));
             return Ok(());
         }
     };

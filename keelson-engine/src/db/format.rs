@@ -41,12 +41,12 @@ impl Format {
             Some(WITH_KEYSPACES) => WITH_KEYSPACES,
             Some(other) if other.starts_with(MARKER_PREFIX) => {
                 let version = other[MARKER_PREFIX.len()..].escape_ascii();
-                return Err(Error::Refused(format!(
+                return Err(Error::refused(format!(
                     "the store has format {version}; open it with a newer keelson-engine"
                 )));
             }
             _ => {
-                return Err(Error::Refused(
+                return Err(Error::refused(
                     "the store in this directory was not created by the embedded library".to_owned(),
                 ));
             }

@@ -708,7 +708,7 @@ impl Db {
         self.sequencer().sync()?;
         match Arc::into_inner(self.shared) {
             Some(mut shared) => shared.close(),
-            None => Err(Error::Refused(
+            None => Err(Error::refused(
                 "the store stays open: drop its other handles, keyspaces, snapshots, iterators, transactions and feeds first".to_owned(),
             )),
         }
@@ -726,7 +726,7 @@ impl Shared {
             return Ok(());
         }
         if self.sequencer.turns.is_broken() {
-            return Err(Error::Refused("a thread panicked while it wrote to the store".to_owned()));
+            return Err(Error::refused("a thread panicked while it wrote to the store".to_owned()));
         }
         self.sequencer.end()
     }

@@ -132,7 +132,7 @@ fn check_exists(disk: &dyn Disk, directory: &str) -> Result<()> {
     if store_files(disk)?.any(|name| name == CURRENT || crate::file_names::is_data_file(&name)) {
         return Ok(());
     }
-    Err(Error::refused(&format!("there is no store in {directory}"), io::ErrorKind::NotFound))
+    Err(Error::refused_as(io::ErrorKind::NotFound, format!("there is no store in {directory}")))
 }
 
 fn shadow(disk: &dyn Disk) -> Result<Arc<dyn Disk>> {

@@ -64,7 +64,7 @@ pub(super) fn transact<T, E: From<Error>>(
             transaction.add_used_keys(Arc::make_mut(used.get_or_insert_default()));
         }
     }
-    Err(E::from(Error::Refused(format!(
+    Err(E::from(Error::refused(format!(
         "the transaction invalidates its own reads: in each of {attempts} attempts its closure changed a key that it uses through the Db, \
          or waited for a thread that did; write through the transaction instead"
     ))))

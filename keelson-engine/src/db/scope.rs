@@ -56,7 +56,7 @@ impl Scope<'_> {
 pub(super) fn prefix(name: &str) -> Result<Bytes> {
     match u8::try_from(name.len()) {
         Ok(len @ 1..) => Ok([&[len], name.as_bytes()].concat().into()),
-        _ => Err(Error::Refused(format!("a keyspace name must have 1 to 255 bytes, not {}", name.len()))),
+        _ => Err(Error::refused(format!("a keyspace name must have 1 to 255 bytes, not {}", name.len()))),
     }
 }
 

@@ -288,7 +288,7 @@ impl Sequencer {
     pub(super) fn check_writable(&self) -> Result<()> {
         if self.is_read_only {
             let text = "the store was opened read-only; reopen it for writing";
-            return Err(Error::refused(text, std::io::ErrorKind::ReadOnlyFilesystem));
+            return Err(Error::refused_as(std::io::ErrorKind::ReadOnlyFilesystem, text));
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use super::descriptors::{Directory, Handle, retry_evicting};
 use super::os::{NATIVE, Os, open_at};
 use super::permissions::{self, DIRECTORY_MODE, PermissionWarning};
 use super::{Disk, File, check_name, sum_lengths};
-use crate::error::{Error, IN_USE, reason};
+use crate::error::Error;
 use parking_lot::{Mutex, RwLock};
 use rustix::fs::{AtFlags, FileType, OFlags};
 use std::fs::{DirBuilder, OpenOptions, TryLockError};
@@ -192,7 +192,7 @@ fn absolute(path: &Path) -> Result<PathBuf, Error> {
 }
 
 fn refused(what: &str, path: &Path, source: &io::Error) -> Error {
-    Error::Refused(format!("{what} {}: {}", path.display(), reason(source)))
+    Error::refused_as(source.kind(), format!("{what} {}: {source}", path.display()))
 }
 
 fn into_io(error: Error) -> io::Error {
@@ -233,7 +233,11 @@ impl Lock {
         match try_lock(&file) {
             Ok(()) => Ok(Lock { file, process_id: std::process::id() }),
             Err(TryLockError::WouldBlock) => {
-                Err(Error::Refused(format!("directory {} {IN_USE}", path.display())))
+                let text = format!(
+                    "directory {} is in use by another process, or already open in this one",
+                    path.display()
+                );
+                Err(Error::refused_as(io::ErrorKind::WouldBlock, text))
             }
             Err(TryLockError::Error(error)) => Err(refused("cannot lock directory", path, &error)),
         }

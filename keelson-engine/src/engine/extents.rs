@@ -42,7 +42,7 @@ impl Engine {
                 // the corruption.
                 None => self.values.stored(&Value::Pointer(*pointer))?,
             };
-            let value = match pointer.compression() {
+            let value = match pointer.compression {
                 None => StoredValue::plain(stored),
                 Some(compression) => self.values.dictionaries.stored(stored, compression, &mut dictionary)?,
             };

@@ -170,7 +170,7 @@ pub(super) fn salvage(disk: &Arc<dyn Disk>, options: &Options) -> Result<Remains
 
 fn refuse_foreign(names: &[String]) -> Result<()> {
     if names.iter().any(|name| name == ETCD_FOLDER) {
-        return Err(Error::Refused(format!(
+        return Err(Error::refused(format!(
             "the data directory contains \"{ETCD_FOLDER}\": it belongs to etcd; choose another directory, or \
              import a snapshot of it"
         )));

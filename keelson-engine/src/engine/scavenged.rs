@@ -132,12 +132,10 @@ impl Scavenged {
     /// The encoded dictionaries that the manifest lists; `None` for each that is corrupt.
     #[must_use]
     pub fn dictionaries(&self) -> Vec<Option<Bytes>> {
-        let pointers = self.state.dictionaries.iter().map(|record| Pointer {
-            file: FileId::run(record.run),
-            offset: HEADER_LEN as u32,
-            len: record.len,
-            crc: record.crc,
-        });
+        let pointers =
+            self.state.dictionaries.iter().map(|record| {
+                Pointer::new(FileId::run(record.run), HEADER_LEN as u32, record.len, record.crc)
+            });
         pointers.map(|pointer| self.stored_value(&Value::Pointer(pointer))).collect()
     }
 

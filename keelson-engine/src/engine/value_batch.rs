@@ -155,7 +155,7 @@ impl ValueBatch {
     #[inline]
     pub(crate) fn load_value(&mut self, engine: &Engine) -> Result<()> {
         match &self.rows[self.reached - 1].value {
-            Slot::Buffered(pointer, _) if pointer.compression().is_none() => Ok(()),
+            Slot::Buffered(pointer, _) if pointer.compression.is_none() => Ok(()),
             Slot::Owned(_) => Ok(()),
             _ => self.load_missing(engine),
         }

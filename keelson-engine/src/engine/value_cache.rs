@@ -239,7 +239,7 @@ mod tests {
         let misses = numbers.filter(|number| {
             let value = number.to_le_bytes().repeat(20 + *number as usize % 40);
             let (file, offset) = (FileId::segment(number % 7), number * 300);
-            let pointer = Pointer { file, offset, len: value.len() as u32, crc: 0 };
+            let pointer = Pointer::new(file, offset, value.len() as u32, 0);
             let is_hit = cache.read().get(&pointer).inspect(|cached| assert_eq!(*cached, value)).is_some();
             if !is_hit {
                 cache.offer(&pointer, &value);

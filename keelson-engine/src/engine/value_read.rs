@@ -130,7 +130,7 @@ impl Engine {
     /// [`Error::Corrupt`](crate::Error::Corrupt) if they do not decompress.
     #[inline]
     pub(super) fn decompressed(&self, pointer: &Pointer, stored: &[u8]) -> Result<Option<Bytes>> {
-        let Some(compression) = pointer.compression() else { return Ok(None) };
+        let Some(compression) = pointer.compression else { return Ok(None) };
         self.noted(self.values.dictionaries.decompress(stored, compression, &mut None)).map(Some)
     }
 

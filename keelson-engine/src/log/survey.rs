@@ -160,7 +160,7 @@ fn candidates(disk: &dyn Disk) -> Result<Vec<Candidate>> {
             Decoded::Foreign(version) => {
                 let text =
                     format!("{name} has log format {version}, but this binary supports format {FORMAT}");
-                return Err(Error::Refused(text));
+                return Err(Error::refused(text));
             }
         };
         let frame = page.get(HEADER_PAGE as usize..).and_then(FrameHeader::decode);

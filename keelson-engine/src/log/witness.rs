@@ -204,7 +204,7 @@ fn read_records(file: Arc<dyn File>) -> Result<Option<Found>> {
             Some(Err(version)) => {
                 let text =
                     format!("{LOG_END} has format {version}, but this binary supports format {FORMAT}");
-                return Err(Error::Refused(text));
+                return Err(Error::refused(text));
             }
         };
     }
@@ -352,11 +352,11 @@ impl Log {
     fn checked_witness(&self) -> Result<MutexGuard<'_, Witness>> {
         let mut witness = self.witness.lock();
         let Some(file) = witness.older_copy(&*self.disk) else { return Ok(witness) };
-        let reason = "file was overwritten with an older copy while the store was open".to_owned();
+        let reason = "file was overwritten with an older copy while the store was open";
         witness.file = file;
         // First, because the process exits once the log is poisoned.
         let recorded = witness.write(self.facts(), true);
-        recorded.and(Err(self.poison_with(Error::Io { file: LOG_END.to_owned(), reason })))
+        recorded.and(Err(self.poison_with(Error::io(LOG_END, &std::io::Error::other(reason)))))
     }
 
     /// The log's current state, as a `LOG-END` record.

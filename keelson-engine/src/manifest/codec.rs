@@ -158,7 +158,7 @@ fn read_header(name: &str, number: u64, bytes: &[u8]) -> Result<(), Error> {
     if format == FORMAT {
         return Ok(());
     }
-    Err(Error::Refused(format!(
+    Err(Error::refused(format!(
         "{name} has manifest format {format}, but this binary supports format {FORMAT}"
     )))
 }

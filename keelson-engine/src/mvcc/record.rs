@@ -26,7 +26,7 @@ pub(super) fn encode(key: &[u8], version: &Version, newest: bool, out: &mut Vec<
     let kind = match version.value {
         None => TOMBSTONE,
         Some(Value::Inline(_)) => INLINE,
-        Some(Value::Pointer(pointer)) if pointer.compression().is_some() => COMPRESSED,
+        Some(Value::Pointer(pointer)) if pointer.compression.is_some() => COMPRESSED,
         Some(Value::Pointer(_)) => POINTER,
     };
     out.push(if newest { kind | NEWEST } else { kind });
@@ -45,7 +45,7 @@ pub(super) fn encode(key: &[u8], version: &Version, newest: bool, out: &mut Vec<
             for number in [pointer.file.encode(), pointer.offset, pointer.len, pointer.crc] {
                 out.extend_from_slice(&number.to_le_bytes());
             }
-            if let Some(compression) = pointer.compression() {
+            if let Some(compression) = pointer.compression {
                 put_varint(out, compression.original_len().into());
                 put_varint(out, compression.dictionary().into());
             }
@@ -65,7 +65,7 @@ pub(super) fn decode((main, sub): SortKey, whole: &Bytes) -> Result<PastVersion,
         INLINE => Some(Value::Inline(fields.shared_string(whole)?)),
         kind @ (POINTER | COMPRESSED) => {
             let file = FileId::decode(fields.u32()?);
-            let pointer = Pointer { file, offset: fields.u32()?, len: fields.u32()?, crc: fields.u32()? };
+            let pointer = Pointer::new(file, fields.u32()?, fields.u32()?, fields.u32()?);
             let compression = (kind == COMPRESSED).then(|| fields.compression()).transpose()?;
             Some(Value::Pointer(pointer.with_compression(compression)))
         }
@@ -83,7 +83,7 @@ mod tests {
 
     fn value() -> impl Strategy<Value = Option<Value>> {
         let pointer =
-            |(uid, offset, len, crc)| Value::Pointer(Pointer { file: FileId::run(uid), offset, len, crc });
+            |(uid, offset, len, crc)| Value::Pointer(Pointer::new(FileId::run(uid), offset, len, crc));
         prop_oneof![
             Just(None),
             proptest::collection::vec(any::<u8>(), 0..9).prop_map(|bytes| Some(Value::Inline(bytes.into()))),

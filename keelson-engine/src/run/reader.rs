@@ -59,7 +59,7 @@ impl Run {
         if header.format != FORMAT {
             let text =
                 format!("{name} has run format {}, but this binary supports format {FORMAT}", header.format);
-            return Err(Error::Refused(text));
+            return Err(Error::refused(text));
         }
         if header.uid != u64::from(record.uid) {
             return Err(corrupt(0, "file belongs to another run"));

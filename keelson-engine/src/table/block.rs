@@ -117,7 +117,7 @@ fn put_version(bytes: &mut Vec<u8>, version: &Version, last_main: i64) {
     let kind = match &version.value {
         None => TOMBSTONE,
         Some(Value::Inline(_)) => INLINE,
-        Some(Value::Pointer(pointer)) if pointer.compression().is_some() => COMPRESSED,
+        Some(Value::Pointer(pointer)) if pointer.compression.is_some() => COMPRESSED,
         Some(Value::Pointer(_)) => 0,
     };
     let sub = if version.sub == 0 { 0 } else { SUB };
@@ -151,7 +151,7 @@ fn put_version(bytes: &mut Vec<u8>, version: &Version, last_main: i64) {
             put_varint(bytes, u64::from(pointer.offset));
             put_varint(bytes, u64::from(pointer.len));
             bytes.put_u32_le(pointer.crc);
-            if let Some(compression) = pointer.compression() {
+            if let Some(compression) = pointer.compression {
                 put_varint(bytes, compression.original_len().into());
                 put_varint(bytes, compression.dictionary().into());
             }
@@ -454,7 +454,7 @@ fn version(
     } else {
         let file = FileId::decode(fields.varint32()?);
         let (offset, len) = (fields.varint32()?, fields.varint32()?);
-        let pointer = Pointer { file, offset, len, crc: fields.u32()? };
+        let pointer = Pointer::new(file, offset, len, fields.u32()?);
         let compression = if flags & COMPRESSED != 0 { Some(fields.compression()?) } else { None };
         Some(Value::Pointer(pointer.with_compression(compression)))
     };
@@ -492,7 +492,7 @@ pub(crate) mod tests {
             proptest::collection::vec(any::<u8>(), 0..64).prop_map(|v| Some(Value::Inline(v.into()))),
             any::<(u32, u32, u32, u32, u32)>().prop_map(|(file, offset, len, crc, original)| Some(
                 Value::Pointer(
-                    Pointer { file: FileId::decode(file), offset, len, crc }
+                    Pointer::new(FileId::decode(file), offset, len, crc)
                         .with_compression(crate::types::Compression::new(original.into(), crc % 3))
                 )
             )),

@@ -124,7 +124,7 @@ impl Table {
         let header = read(&file, &name, 0, HEADER_LEN)?;
         let header = decode_header(MAGIC, &header).map_err(|reason| corrupt(0, reason))?;
         if !matches!(header.format, FORMAT | FORMAT_EXTENDED) {
-            return Err(Error::Refused(format!(
+            return Err(Error::refused(format!(
                 "{name} has table format {}, but this binary supports formats {FORMAT} and {FORMAT_EXTENDED}",
                 header.format
             )));

@@ -49,7 +49,7 @@ impl Loader {
                 let len = u32::try_from(value.len())
                     .map_err(|_| Error::Malformed("value is 4 GiB or larger".to_owned()))?;
                 let offset = u32::try_from(self.values.len()).expect("about 1 MiB is buffered");
-                let pointer = Pointer { file: FileId::segment(0), offset, len, crc: crc32fast::hash(&value) };
+                let pointer = Pointer::new(FileId::segment(0), offset, len, crc32fast::hash(&value));
                 write.value = Some(Value::Pointer(pointer.with_compression(compression)));
                 self.values.extend_from_slice(&value);
             }

@@ -57,8 +57,7 @@ pub(super) fn before(sources: &Sources, change: &KeyChange) -> Result<Option<Key
     let Some(meta) = sources.engine.get(Space::Kv, &change.key, change.revision - 1)? else {
         return Ok(None);
     };
-    let is_compressed =
-        matches!(&meta.value, Some(Value::Pointer(pointer)) if pointer.compression().is_some());
+    let is_compressed = matches!(&meta.value, Some(Value::Pointer(pointer)) if pointer.compression.is_some());
     let mut pair = view.pair(&meta.into())?;
     if !is_compressed {
         // Copied, since the value may be a slice of a frame or a block.

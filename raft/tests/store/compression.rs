@@ -227,7 +227,7 @@ async fn corrupt_values_and_dictionaries_are_repaired() {
 
     let file = dictionary_file(&disk, &store);
     disk.flip_bit(&file, 100, 1);
-    store.heal(&Damage { file: file.clone(), offset: 100, reason: "checksum mismatch".to_owned() });
+    store.heal(&Damage::new(file.clone(), 100, "checksum mismatch"));
     until("the dictionary is rewritten", async || disk.file_bytes(&file).is_none()).await;
 
     let file = dictionary_file(&disk, &store);

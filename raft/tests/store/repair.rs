@@ -186,7 +186,7 @@ async fn a_corrupt_table_is_rebuilt_while_another_member_is_down() {
     };
     let name = table(&cluster);
     assert_eq!(cluster.store(id).engine().place_of(&name), Place::Table);
-    let damage = |reason: &str| Damage { file: name.clone(), offset: 100, reason: reason.to_owned() };
+    let damage = |reason: &str| Damage::new(name.clone(), 100, reason.to_owned());
     cluster.kill(other).await;
     cluster.store(id).heal(&damage("first"));
     let vote = cluster.store(id).engine().log().vote(0);
@@ -211,7 +211,7 @@ async fn a_lost_identity_is_rewritten_before_a_rebuild() {
     cluster.disks[0].remove("IDENTITY").expect("it exists");
     let is_table = |name: &String| cluster.store(1).engine().place_of(name) == Place::Table;
     let file = cluster.disks[0].list().expect("names").into_iter().rfind(is_table).expect("a table");
-    cluster.store(1).heal(&Damage { file, offset: 100, reason: "block".to_owned() });
+    cluster.store(1).heal(&Damage::new(file, 100, "block"));
     cluster.give_up(1).await;
     let identity = raft::Identity::load(&cluster.disks[0]).expect("intact").expect("rewritten");
     assert_eq!(identity.store_id, cluster.identity(1).store_id);

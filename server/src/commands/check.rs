@@ -66,7 +66,7 @@ fn keys_without_lease(disk: &Arc<dyn Disk>) -> engine::Result<Vec<(Bytes, i64)>>
     let mut options = engine::Options::default();
     (options.log.reserve_bytes, options.log.pool_files, options.log.prepare_after_bytes) = (0, 0, u64::MAX);
     raft::Archive::keys_without_lease(Arc::new(shadow), options)
-        .map_err(|error| engine::Error::Refused(format!("failed to read the leases: {error}")))
+        .map_err(|error| engine::Error::refused(format!("failed to read the leases: {error}")))
 }
 
 fn orphan_lines(orphans: &[(Bytes, i64)]) -> String {
@@ -81,7 +81,7 @@ fn orphan_lines(orphans: &[(Bytes, i64)]) -> String {
 }
 
 fn identity(reason: String) -> Damage {
-    Damage { file: "IDENTITY".to_owned(), offset: 0, reason }
+    Damage::new("IDENTITY", 0, reason)
 }
 
 /// Prints the progress of a check to stderr: in place on a terminal, otherwise a line for every 10%.
@@ -184,11 +184,7 @@ mod tests {
                 && !for_people(&report).contains("corrupt")
         );
         report.damages.clear();
-        report.damages.push(Damage {
-            file: "00000001.seg".to_owned(),
-            offset: 77,
-            reason: "frame".to_owned(),
-        });
+        report.damages.push(Damage::new("00000001.seg", 77, "frame"));
         let text = for_people(&report);
         assert!(text.starts_with("corrupt: 00000001.seg at offset 77: frame\nlog: 2 segments"), "{text}");
         let value: serde_json::Value = serde_json::from_str(&as_json(&report, None, &[])).unwrap();

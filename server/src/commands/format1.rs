@@ -21,7 +21,7 @@ pub(super) fn report(disk: &Arc<dyn Disk>, json: bool) -> engine::Result<Option<
         Some(Stage::Unconverted) => {}
         Some(Stage::Switching) => {
             let text = "the conversion of this directory from format 1 was interrupted; start the server on it to finish it";
-            return Err(engine::Error::Refused(text.to_owned()));
+            return Err(engine::Error::refused(text.to_owned()));
         }
     }
     let found = match format1::check(disk) {
@@ -59,7 +59,7 @@ fn for_people(found: &Result<Summary, Damage>) -> String {
 fn as_json(found: &Result<Summary, Damage>) -> String {
     let (mut value, damages) = match found {
         Ok(summary) => (json!(summary), json!([])),
-        Err(Damage { file, offset, reason }) => {
+        Err(Damage { file, offset, reason, .. }) => {
             (json!({}), json!([{"file": file, "offset": offset, "reason": reason}]))
         }
     };

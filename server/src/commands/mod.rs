@@ -204,7 +204,7 @@ fn open(directory: &std::path::Path) -> engine::Result<Arc<dyn Disk>> {
             "{} is an etcd data directory; use etcdutl on it, or convert it with `keelson import`",
             directory.display()
         );
-        return Err(engine::Error::Refused(text));
+        return Err(engine::Error::refused(text));
     }
     Ok(Arc::new(disk))
 }

@@ -109,7 +109,7 @@ fn settle_one(path: &Path, disk: &dyn Disk, swap: Swap) -> Result<(), ServeError
 pub fn check_finished(disk: &dyn Disk) -> engine::Result<()> {
     match Identity::load(disk) {
         Err(raft::Error::Storage(text)) if Identity::is_placeholder(disk) == Ok(true) => {
-            Err(engine::Error::Refused(text))
+            Err(engine::Error::refused(text))
         }
         _ => Ok(()),
     }

@@ -519,5 +519,7 @@ fn a_watch_that_nobody_reads_holds_nothing_else_up() {
 }
 
 fn three_ops() -> mirror::MirrorOptions {
-    mirror::MirrorOptions { ops_max: 3, ..Default::default() }
+    let mut options = mirror::MirrorOptions::default();
+    options.ops_max = 3;
+    options
 }

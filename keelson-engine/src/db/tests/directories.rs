@@ -171,7 +171,7 @@ fn a_rejected_checkpoint_leaves_its_target_unchanged() {
 #[test]
 fn a_regular_file_is_not_a_directory_whatever_its_name() {
     let directory = tempfile::tempdir().unwrap();
-    for name in ["file", "a (os error 5)", crate::error::IN_USE] {
+    for name in ["file", "a (os error 5)"] {
         let path = directory.path().join(name);
         std::fs::write(&path, "text").unwrap();
         for (path, is_read_only) in [(path.clone(), false), (path.clone(), true), (path.join("below"), false)]

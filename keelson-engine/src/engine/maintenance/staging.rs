@@ -49,7 +49,7 @@ impl VictimStaging {
         let each = PROBES.div_ceil(files.len().max(1)) as u64;
         let probes = files.iter().flat_map(|file| {
             let offset = move |number| (file.bytes * (2 * number + 1) / (2 * each)) as u32;
-            (0..each).map(move |number| Pointer { file: file.file, offset: offset(number), len: 1, crc: 0 })
+            (0..each).map(move |number| Pointer::new(file.file, offset(number), 1, 0))
         });
         if !is_cold(&engine.values, &Vec::from_iter(probes)) {
             return None;

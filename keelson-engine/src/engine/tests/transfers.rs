@@ -141,7 +141,7 @@ impl Store {
                 while log.commit_step().unwrap().is_some() {}
                 let entry = log.entries(0, self.index, u64::MAX, 1).unwrap().remove(0);
                 let file = FileId::segment(entry.segment);
-                *value = Value::Pointer(Pointer { file, offset: entry.body_offset, len, crc });
+                *value = Value::Pointer(Pointer::new(file, entry.body_offset, len, crc));
             }
         }
         writes

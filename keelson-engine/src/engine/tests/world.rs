@@ -441,12 +441,12 @@ fn write(op: &Op, revision: Revision, entry: &Entry, writes: &mut Vec<Write>) {
             let value = if value.len() <= Value::INLINE_MAX {
                 Value::Inline(value.clone())
             } else {
-                Value::Pointer(Pointer {
-                    file: FileId::segment(entry.segment),
-                    offset: entry.body_offset + value_at,
-                    len: value.len() as u32,
-                    crc: *value_crc,
-                })
+                Value::Pointer(Pointer::new(
+                    FileId::segment(entry.segment),
+                    entry.body_offset + value_at,
+                    value.len() as u32,
+                    *value_crc,
+                ))
             };
             let write = Write {
                 space: Space::Kv,

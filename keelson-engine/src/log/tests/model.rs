@@ -91,5 +91,5 @@ pub(super) fn differs(log: &Log, model: &Model) -> std::result::Result<(), Strin
 
 pub(super) fn whole_body(entry: &Entry) -> Pointer {
     let (len, crc) = (entry.body.len() as u32, crc32fast::hash(&entry.body));
-    Pointer { file: FileId::segment(entry.segment), offset: entry.body_offset, len, crc }
+    Pointer::new(FileId::segment(entry.segment), entry.body_offset, len, crc)
 }

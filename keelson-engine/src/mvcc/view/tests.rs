@@ -28,12 +28,7 @@ fn value(main: i64) -> Value {
     if main % 2 == 0 {
         Value::Inline(Bytes::from(main.to_le_bytes().to_vec()))
     } else {
-        Value::Pointer(Pointer {
-            file: FileId::segment((main % 5) as u32),
-            offset: main as u32,
-            len: 100,
-            crc: 7,
-        })
+        Value::Pointer(Pointer::new(FileId::segment((main % 5) as u32), main as u32, 100, 7))
     }
 }
 

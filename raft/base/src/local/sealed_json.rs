@@ -36,7 +36,7 @@ pub fn read<T: DeserializeOwned>(opened: io::Result<Arc<dyn File>>, name: &str) 
         offset: 0,
         reason,
     })?;
-    serde_json::from_str(line).map_err(|error| engine::Error::Refused(format!("{name}: {error}")))
+    serde_json::from_str(line).map_err(|error| engine::Error::refused(format!("{name}: {error}")))
 }
 
 /// Reads and decodes the file `name`; `None` if it does not exist. The error distinguishes corruption from a

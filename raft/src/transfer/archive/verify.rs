@@ -63,7 +63,7 @@ impl Archive {
                 if let Some(Value::Pointer(pointer)) = value
                     && (modified.main > verified_revision || !verified.contains(&pointer.file))
                 {
-                    let compression = pointer.compression().map(|it| (it.original_len(), it.dictionary()));
+                    let compression = pointer.compression.map(|it| (it.original_len(), it.dictionary()));
                     let record = codec::encode(&(pointer.len, pointer.crc, compression));
                     sorter.push((pointer.location(), 0), |out| out.extend_from_slice(&record))?;
                 }

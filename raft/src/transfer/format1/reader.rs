@@ -46,7 +46,7 @@ impl Reader {
     /// Reads the manifest, the log and the tables' indexes.
     pub(super) fn open(disk: &dyn Disk) -> Result<Reader> {
         let ids =
-            sealed_json::load(disk, identity::FILE).map_err(|error| Error::Refused(error.to_string()))?;
+            sealed_json::load(disk, identity::FILE).map_err(|error| Error::refused(error.to_string()))?;
         let ids = ids.ok_or_else(|| corrupt(identity::FILE, 0, "file is missing"))?;
         let manifest = Manifest::read(disk)?;
         let flushed = State::decode(manifest.state.as_deref());
