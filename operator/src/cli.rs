@@ -29,8 +29,8 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Shows which nodes would be drained and when, and what blocks the others; read-only
     #[command(after_help = "\
-Each node is shown as `now`, `next` (waiting for a budget), a time (when it is due and a window is open), `blocked` (a pod
-or an opt-out prevents the drain) or `stays`. Pods that cannot be evicted yet follow, with the reason:
+Each node is shown as `now`, `next` (waiting for a budget), a time (when it is due and a window is open), `blocked` (a pod,
+a local volume or an opt-out prevents the drain) or `stays`. Pods that cannot be evicted yet follow, with the reason:
   waiting        other replicas must become healthy first; no action is needed
   stuck          other replicas are failing to become healthy
   never          its PodDisruptionBudget allows no eviction even if all replicas are healthy; the node is attempted last
@@ -42,7 +42,7 @@ Examples:
   keelson-operator plan
   keelson-operator plan node-7 node-8 --pods
   keelson-operator plan --policies policies.yaml --at 2026-12-24T22:00:00Z
-  kubectl get nodes,pods,pdb -A -o json | keelson-operator plan -f - node-7")]
+  kubectl get nodes,pods,pdb,pv -A -o json | keelson-operator plan -f - node-7")]
     Plan {
         /// Nodes to drain manually, regardless of policies; if omitted, policies select the nodes
         #[arg(value_name = "NODE")]
@@ -72,9 +72,9 @@ Exits with 4 if something blocks drains.")]
     /// Drains a node by evicting its pods, and reports what blocks the drain
     #[command(after_help = "\
 Cordons and marks the node, evicts its pods (kube-system last), and exits once they are gone. If a pod is `misconfigured`,
-`opt-out`, `unmanaged` or `emptyDir`, nothing is changed (exit code 4). Evictions that a PodDisruptionBudget never allows are retried
-for the policy's `drain.tryBlocked` (10m). A drain that misses its deadline is rolled back, and the node is uncordoned. Policy budgets
-and windows are ignored; `plan NODE` shows them.
+`opt-out`, `unmanaged` or `emptyDir`, or the node has data in a local PersistentVolume, nothing is changed (exit code 4). Evictions
+that a PodDisruptionBudget never allows are retried for the policy's `drain.tryBlocked` (10m). A drain that misses its deadline is
+rolled back, and the node is uncordoned. Policy budgets and windows are ignored; `plan NODE` shows them.
 
 After Ctrl-C the node stays locked: run `drain` again to resume, or `undrain` to cancel.")]
     Drain {

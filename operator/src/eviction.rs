@@ -35,7 +35,7 @@ pub enum Fate {
     OptOut,
     /// The pod has no controller to recreate it.
     Unmanaged,
-    /// The pod would lose the data in an emptyDir volume.
+    /// The pod would lose the data in an emptyDir or a generic ephemeral volume.
     EmptyDir,
 }
 
@@ -55,9 +55,10 @@ impl Fate {
         self == Self::Never && drain.try_blocked.seconds() > 0
     }
 
-    /// Whether a pod with this outcome keeps a drain with these settings from starting.
-    pub(crate) fn prevents(self, drain: &Drain) -> bool {
-        self.bars_node() && !self.is_tried(drain)
+    /// Whether a pod with this outcome keeps a drain with these settings from starting. A drain that
+    /// `is_forced` overrides PDBs and opt-outs, but is no permission to lose data.
+    pub(crate) fn prevents(self, drain: &Drain, is_forced: bool) -> bool {
+        self == Self::EmptyDir || !is_forced && self.bars_node() && !self.is_tried(drain)
     }
 }
 
@@ -170,7 +171,7 @@ impl<'a> Evictions<'a> {
             return because(Fate::Stuck, &format!("should have ended by {gone_by}; {held}"));
         }
         if pod.has_empty_dir && drain.empty_dir == Verdict::Block && !pod.is_safe_to_evict() {
-            return because(Fate::EmptyDir, "has an emptyDir, whose content would be lost");
+            return because(Fate::EmptyDir, "has an emptyDir or ephemeral volume, whose data would be lost");
         }
         if pod.controller.is_none() && drain.unmanaged == Verdict::Block && !pod.is_safe_to_evict() {
             return because(Fate::Unmanaged, "has no controller that would make it again");

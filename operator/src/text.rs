@@ -222,6 +222,9 @@ impl<'a> DrainText<'a> {
                 }
                 Phase::Drained => format!("{node} is empty: turn it off, or start it anew and `undrain` it"),
                 Phase::Renewed => format!("{node} has started anew"),
+                Phase::Undoing if step.reason.is_some() => {
+                    format!("{node} is blocked: the drain is rolled back")
+                }
                 Phase::Undoing => format!("{node} is not empty in time: what was done is undone"),
                 Phase::Undone | Phase::Failed => format!("{node} takes pods again"),
                 Phase::Removing | Phase::Settling | Phase::Done => {

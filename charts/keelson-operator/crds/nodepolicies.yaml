@@ -118,10 +118,11 @@ spec:
               drain:
                 default:
                   detach: 5m
-                  emptyDir: Evict
+                  emptyDir: Block
                   lastNamespaces:
                   - kube-system
                   loadBalancerDelay: 10s
+                  localVolumes: Block
                   optOut: Respect
                   tryBlocked: 10m
                   unmanaged: Block
@@ -133,8 +134,10 @@ spec:
                     pattern: ^([0-9]+[dhms])+$
                     type: string
                   emptyDir:
-                    default: Evict
-                    description: Whether pods with emptyDir volumes are evicted, which deletes their local data, or block the drain.
+                    default: Block
+                    description: |-
+                      Whether pods with emptyDir or generic ephemeral volumes are evicted, which deletes that data, or block the drain. An
+                      interruption or an expiring `lifetime` always evicts them.
                     enum:
                     - Evict
                     - Block
@@ -150,6 +153,15 @@ spec:
                     default: 10s
                     description: Time between excluding an empty node from external load balancers and terminating its machine.
                     pattern: ^([0-9]+[dhms])+$
+                    type: string
+                  localVolumes:
+                    default: Block
+                    description: |-
+                      Whether a node with data in a local PersistentVolume is drained, which loses the data if the machine is terminated, or
+                      is blocked. An interruption or an expiring `lifetime` always drains it.
+                    enum:
+                    - Evict
+                    - Block
                     type: string
                   optOut:
                     default: Respect

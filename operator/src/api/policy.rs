@@ -205,8 +205,12 @@ fn default_time_zone() -> String {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Drain {
-    /// Whether pods with emptyDir volumes are evicted, which deletes their local data, or block the drain.
+    /// Whether pods with emptyDir or generic ephemeral volumes are evicted, which deletes that data, or block the drain. An
+    /// interruption or an expiring `lifetime` always evicts them.
     pub empty_dir: Verdict,
+    /// Whether a node with data in a local PersistentVolume is drained, which loses the data if the machine is terminated, or
+    /// is blocked. An interruption or an expiring `lifetime` always drains it.
+    pub local_volumes: Verdict,
     /// Whether pods that are not managed by a controller are evicted or block the drain. Such pods are not recreated.
     pub unmanaged: Verdict,
     /// Whether to respect these annotations on pods and nodes: `ops.keelson.dev/do-not-disrupt`, `karpenter.sh/do-not-disrupt`,
@@ -227,7 +231,8 @@ pub struct Drain {
 impl Default for Drain {
     fn default() -> Self {
         Self {
-            empty_dir: Verdict::Evict,
+            empty_dir: Verdict::Block,
+            local_volumes: Verdict::Block,
             unmanaged: Verdict::Block,
             opt_out: OptOut::Respect,
             last_namespaces: vec!["kube-system".to_owned()],
@@ -235,6 +240,13 @@ impl Default for Drain {
             try_blocked: Span::from_seconds(600),
             load_balancer_delay: Span::from_seconds(10),
         }
+    }
+}
+
+impl Drain {
+    /// The options for a machine that will be terminated anyway, so that blocking would save no data.
+    pub(crate) fn involuntary(self) -> Self {
+        Self { empty_dir: Verdict::Evict, local_volumes: Verdict::Evict, ..self }
     }
 }
 

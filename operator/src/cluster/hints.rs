@@ -7,8 +7,8 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Toleration, Volume};
 
-use super::Pod;
 use super::placement::tolerates;
+use super::{Claim, Pod};
 use crate::api::{DO_NOT_DISRUPT, Labels};
 use crate::drain::TAINT;
 
@@ -66,7 +66,7 @@ impl Pod {
         self.labels.get(OPT_OUT_UNTIL)?.parse().ok()
     }
 
-    /// Whether the pod allows eviction even without a controller, or with local data.
+    /// Whether the pod allows eviction even without a controller, or with an emptyDir.
     pub(crate) fn is_safe_to_evict(&self) -> bool {
         self.labels.contains_key(IS_SAFE_TO_EVICT)
     }
@@ -77,10 +77,26 @@ impl Pod {
     }
 }
 
-/// Whether there is an emptyDir that the annotations do not declare expendable.
+/// Whether there is an emptyDir or a generic ephemeral volume that the annotations do not declare expendable.
+/// As in `kubectl drain`, an emptyDir in memory counts too.
 pub(super) fn has_empty_dir(volumes: &[Volume], annotations: &Labels) -> bool {
-    let expendable = annotations.get(SAFE_VOLUMES).map_or("", String::as_str);
-    volumes
-        .iter()
-        .any(|volume| volume.empty_dir.is_some() && expendable.split(',').all(|name| name != volume.name))
+    let ends_with_pod = |volume: &&Volume| volume.empty_dir.is_some() || volume.ephemeral.is_some();
+    volumes.iter().filter(ends_with_pod).any(|volume| !is_expendable(volume, annotations))
+}
+
+/// The claims among the volumes of the pod named `pod`.
+pub(super) fn claims(pod: &str, volumes: &[Volume], annotations: &Labels) -> Vec<Claim> {
+    let claims = volumes.iter().filter_map(|volume| {
+        // Whether this one may be lost is decided with the pod's eviction.
+        if volume.ephemeral.is_some() {
+            return Some(Claim { name: format!("{pod}-{}", volume.name), is_expendable: true });
+        }
+        let name = volume.persistent_volume_claim.as_ref()?.claim_name.clone();
+        Some(Claim { name, is_expendable: is_expendable(volume, annotations) })
+    });
+    claims.collect()
+}
+
+fn is_expendable(volume: &Volume, annotations: &Labels) -> bool {
+    annotations.get(SAFE_VOLUMES).is_some_and(|names| names.split(',').any(|name| name == volume.name))
 }

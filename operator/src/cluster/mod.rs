@@ -2,7 +2,7 @@
 //! decisions.
 //!
 //! This keeps a cache of 20,000 pods small, and the decision logic can be read and tested without the many
-//! optional fields of Kubernetes' types. Only `objects`, `hints` and `placement` use those types.
+//! optional fields of Kubernetes' types. Only `objects`, `hints`, `placement` and `volumes` use those types.
 //!
 //! A missing timestamp is `None`, and never makes a drain due.
 
@@ -11,6 +11,7 @@ mod machine;
 mod marks;
 mod objects;
 mod placement;
+mod volumes;
 
 use std::collections::BTreeSet;
 
@@ -21,6 +22,8 @@ use crate::api::{Labels, NodeDrain, NodeMigration, NodePolicy, Selector, Share};
 
 pub(crate) use machine::MACHINE;
 pub(crate) use marks::{EXCLUDE_FROM_LOAD_BALANCERS, EXCLUDED_BY_US, Notice, STALE_NOTICES};
+pub(crate) use volumes::LOCAL_DATA;
+pub use volumes::{Claim, Volume};
 
 /// Everything that a plan depends on, apart from the time.
 #[derive(Debug, Clone, Default)]
@@ -33,6 +36,7 @@ pub struct Cluster {
     pub policies: Vec<NodePolicy>,
     pub migrations: Vec<NodeMigration>,
     pub drains: Vec<NodeDrain>,
+    pub volumes: Vec<Volume>,
     pub attachments: Vec<Attachment>,
     /// Names of the providers that have failed too often, and are not used to terminate machines for now.
     pub failing_providers: BTreeSet<String>,
@@ -115,8 +119,11 @@ pub struct Pod {
     pub controller: Option<Controller>,
     /// Whether it mirrors a static pod, which the kubelet runs from a file.
     pub is_mirror: bool,
-    /// Whether the pod has an emptyDir that its annotations do not declare expendable.
+    /// Whether the pod has an emptyDir or a generic ephemeral volume that its annotations do not declare
+    /// expendable.
     pub has_empty_dir: bool,
+    /// The PersistentVolumeClaims that it uses.
+    pub claims: Vec<Claim>,
     /// The annotation by which the pod opts out of eviction, if any.
     pub opt_out: Option<&'static str>,
 }

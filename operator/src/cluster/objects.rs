@@ -88,9 +88,12 @@ impl From<core::Pod> for Pod {
             .into_iter()
             .find(|owner| owner.controller == Some(true))
             .map(|owner| Controller { api_version: owner.api_version, kind: owner.kind, name: owner.name });
+        let name = meta.name.unwrap_or_default();
+        let volumes = spec.volumes.as_deref().unwrap_or_default();
+        let claims = hints::claims(&name, volumes, &annotations);
         Self {
             namespace,
-            name: meta.name.unwrap_or_default(),
+            name,
             uid: meta.uid.unwrap_or_default(),
             created,
             labels: placement::with_hint(meta.labels.unwrap_or_default(), &spec),
@@ -112,7 +115,8 @@ impl From<core::Pod> for Pod {
             finalizers: meta.finalizers.unwrap_or_default(),
             controller,
             is_mirror: annotations.contains_key(MIRROR),
-            has_empty_dir: hints::has_empty_dir(&spec.volumes.unwrap_or_default(), &annotations),
+            has_empty_dir: hints::has_empty_dir(volumes, &annotations),
+            claims,
             opt_out: None,
         }
         .with_hints(

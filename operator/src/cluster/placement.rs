@@ -70,7 +70,7 @@ pub(super) fn tolerates(toleration: &Toleration, key: &str, value: &str, effect:
 
 /// Whether `node` matches a node affinity term. An empty term matches no node. The only field that Kubernetes
 /// allows is `metadata.name`.
-fn matches(term: &NodeSelectorTerm, node: &Node) -> bool {
+pub(super) fn matches(term: &NodeSelectorTerm, node: &Node) -> bool {
     let labels = term.match_expressions.iter().flatten().map(|it| holds(it, node.labels.get(&it.key)));
     let fields = term.match_fields.iter().flatten().map(|it| holds(it, Some(&node.name)));
     labels.chain(fields).reduce(|one, other| one && other).unwrap_or(false)

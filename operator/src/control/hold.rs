@@ -9,6 +9,7 @@ use kube::ResourceExt as _;
 use tokio::time::Instant;
 
 use super::kinds::Kept;
+use super::store::Listed;
 use super::{Controller, Key, Trouble, watch};
 use crate::api::{Cause, CauseKind};
 use crate::error_budget::{PAUSE, Scope};
@@ -26,11 +27,7 @@ impl Controller {
     /// Lists the objects again, and checks that the API server still has exactly those that a plan was based
     /// on. A stalled watch is not detected at once, and a user who pauses a policy expects no further drain.
     pub(super) async fn confirm<T: Kept>(&self, planned: &[T]) -> Result<(), Trouble> {
-        self.start_request(&Scope::ApiServer);
-        // The watch reports unreadable objects.
-        let listed = watch::list::<T>(&self.client, &|_| {}).await;
-        self.heard(&Scope::ApiServer, listed.is_ok());
-        let current = listed.map_err(Trouble::Failed)?.objects;
+        let current = self.list::<T>().await?.objects;
         let is_planned =
             |new: &T| planned.iter().any(|old| (old.id(), old.version()) == (new.id(), new.version()));
         if current.len() == planned.len() && current.iter().all(is_planned) {
@@ -38,6 +35,15 @@ impl Controller {
         } else {
             Err(Trouble::Stale)
         }
+    }
+
+    /// Lists a kind from the API server, bypassing the cache.
+    pub(super) async fn list<T: Kept>(&self) -> Result<Listed<T>, Trouble> {
+        self.start_request(&Scope::ApiServer);
+        // The watch reports unreadable objects.
+        let listed = watch::list::<T>(&self.client, &|_| {}).await;
+        self.heard(&Scope::ApiServer, listed.is_ok());
+        listed.map_err(Trouble::Failed)
     }
 
     /// Whether `key` is reconciled even while voluntary work is on hold. That applies to involuntary drains,

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::Key;
 use crate::api::{NodeDrain, NodeMigration, NodePolicy};
-use crate::cluster::{Attachment, Cluster, Node, Pdb, Pod};
+use crate::cluster::{Attachment, Cluster, Node, Pdb, Pod, Volume};
 
 /// The cached form of the objects of one kind.
 pub(super) trait Kept: Clone + PartialEq + 'static {
@@ -178,6 +178,24 @@ impl Kept for Pdb {
                 .is_some_and(|status| !status.held.is_empty() || status.progress.pods_left > 0)
         });
         held.map(|drain| Key::Drain(drain.name_any())).chain([Key::All]).collect()
+    }
+}
+
+impl Kept for Volume {
+    type Object = core::PersistentVolume;
+
+    fn keep(object: core::PersistentVolume) -> Result<Self, Box<Odd>> {
+        Ok(object.into())
+    }
+    fn id(&self) -> (&str, &str) {
+        ("", &self.name)
+    }
+    fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
+        &mut cluster.volumes
+    }
+    /// Drains that still evict pods poll, and the others list the volumes before their next phase.
+    fn wakes(&self, _: &Cluster) -> Vec<Key> {
+        vec![Key::All]
     }
 }
 

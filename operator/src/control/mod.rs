@@ -40,7 +40,7 @@ use tokio::time::Instant;
 use workqueue::{Limits as QueueLimits, Queue};
 
 use crate::api::{NodeDrain, NodeMigration, NodePolicy};
-use crate::cluster::{Attachment, Node, Pdb, Pod};
+use crate::cluster::{Attachment, Node, Pdb, Pod, Volume};
 use crate::error_budget::{ErrorBudgets, Scope};
 use crate::metrics::Metrics;
 use crate::provider::Providers;
@@ -136,6 +136,7 @@ impl Controller {
         store.expect::<Node>();
         store.expect::<Pod>();
         store.expect::<Pdb>();
+        store.expect::<Volume>();
         store.expect::<Attachment>();
         store.expect::<NodePolicy>();
         store.expect::<NodeMigration>();
@@ -171,6 +172,7 @@ impl Controller {
             self.follow::<Node>(),
             self.follow::<Pod>(),
             self.follow::<Pdb>(),
+            self.follow::<Volume>(),
             self.follow::<Attachment>(),
             self.follow::<NodePolicy>(),
             self.follow::<NodeMigration>(),

@@ -14,8 +14,8 @@ use super::attempts::Attempts;
 use super::store::Listed;
 use super::write::{ANSWERS, FINALIZER};
 use super::{Controller, Trouble, Work, until};
-use crate::api::{NodeDrain, NodeDrainStatus, Phase};
-use crate::cluster::{EXCLUDE_FROM_LOAD_BALANCERS, Node, Pod};
+use crate::api::{NodeDrain, NodeDrainStatus, Phase, Verdict};
+use crate::cluster::{EXCLUDE_FROM_LOAD_BALANCERS, Node, Pod, Volume};
 use crate::drain::{Action, MachineEnds, Order, Refusals, Step, step_after};
 use crate::error_budget::Scope;
 use crate::hands::{Answer, carry_out, exclude_from_load_balancers};
@@ -52,8 +52,11 @@ impl Controller {
         };
         let was = evaluation.drain.status.as_ref().map(|status| status.progress.phase).unwrap_or_default();
         if evaluation.step.progress.phase != was && is_empty(evaluation.step.progress.phase) {
-            // The cache may lag, and any pod still on the node would be killed with its machine.
+            // The cache may lag, and any pod or local volume still on the node would be lost with its machine.
             self.read_pods(&evaluation.order.node).await?;
+            if evaluation.order.drain.local_volumes == Verdict::Block {
+                self.read_volumes().await?;
+            }
             match self.evaluate(name, now) {
                 Some(again) => evaluation = again,
                 None => return Ok(None),
@@ -174,6 +177,14 @@ impl Controller {
         let objects = pods.items.into_iter().map(Pod::from).collect();
         let version = pods.metadata.resource_version.unwrap_or_default();
         self.store.extend(Listed { objects, version }, known);
+        Ok(())
+    }
+
+    /// Lists all PersistentVolumes, since they cannot be selected by node.
+    async fn read_volumes(&self) -> Result<(), Trouble> {
+        let known = self.store.newest::<Volume>();
+        let listed = self.list::<Volume>().await?;
+        self.store.extend(listed, known);
         Ok(())
     }
 

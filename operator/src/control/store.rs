@@ -152,7 +152,7 @@ impl Store {
         if self.covers::<T>(new.version()) { Vec::new() } else { self.insert(new) }
     }
 
-    /// Adds the response to a list with a selector, unless the cache already covers its version. `known` is
+    /// Adds the response to a list without removing objects, unless the cache already covers its version. `known` is
     /// [`Self::newest`] from before the request.
     pub(super) fn extend<T: Kept>(&self, list: Listed<T>, known: u64) {
         let version = number(&list.version);

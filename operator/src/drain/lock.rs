@@ -30,6 +30,9 @@ pub struct Lock {
     pub since: Timestamp,
     /// Whether the node was already cordoned. It then stays cordoned after the unlock.
     pub was_cordoned: bool,
+    /// The local PersistentVolumes whose pods allowed their loss. Recorded because the volumes outlive the pods.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub expendable_volumes: Vec<String>,
 }
 
 impl Lock {

@@ -27,6 +27,8 @@
 //!   gracefully before the deadline.
 //! * A node whose pods can never be evicted is not locked. If only a PodDisruptionBudget blocks them, the
 //!   node is locked for a limited time, to test whether the budget then allows evictions.
+//! * A node with local data that the order protects is not locked, even by a forced drain. If such data appears
+//!   before `Terminating`, the drain is undone.
 //! * Undoing a drain restores the node's previous state, including an earlier cordon.
 //! * No machine is terminated before its pods are gone, except for pods that are reported as left behind:
 //!   those that return despite the cordon, and those still terminating after a forced deadline.
@@ -117,7 +119,7 @@ pub fn after_termination(progress: Progress, now: Timestamp) -> Progress {
 
 /// Computes the next step of a drain.
 ///
-/// The cluster must have the node, its pods, its attached volumes, and the PDBs of their namespaces.
+/// The cluster must have the node, its pods, its local and attached volumes, and the PDBs of their namespaces.
 #[must_use]
 pub fn step(order: &Order, progress: Progress, cluster: &Cluster, now: Timestamp) -> Step {
     step_after(order, progress, cluster, &Refusals::default(), now)
@@ -236,18 +238,20 @@ impl Running<'_> {
         Step { look_again, reason: Some(reason), ..self.to(self.progress.phase) }
     }
 
-    /// Locks the node, unless a pod would block the drain. In that case the drain returns to `Pending`, and
-    /// another can be admitted.
+    /// Locks the node, unless a pod or a local volume would block the drain. In that case the drain returns
+    /// to `Pending`, and another can be admitted.
     fn begin(&self) -> Step {
         let pods = self.pods(None);
+        let is_forced = !matches!(self.order.overdue, Overdue::Undo { .. });
         let held: Vec<PodPlan> = pods
             .iter()
             .map(|pod| &pod.plan)
-            .filter(|plan| plan.fate.prevents(&self.order.drain))
+            .filter(|plan| plan.fate.prevents(&self.order.drain, is_forced))
             .cloned()
             .collect();
-        if !held.is_empty() && matches!(self.order.overdue, Overdue::Undo { .. }) {
-            return Step { held, ..self.to(Phase::Pending) };
+        let reason = self.cluster.blocking_volumes(self.node, &self.order.drain, &[]);
+        if !held.is_empty() || reason.is_some() {
+            return Step { held, reason, ..self.to(Phase::Pending) };
         }
         let lock = Lock {
             by: self.order.name.clone(),
@@ -255,6 +259,7 @@ impl Running<'_> {
             boot: self.node.boot_id.clone(),
             since: self.now,
             was_cordoned: !self.node.schedulable,
+            expendable_volumes: self.cluster.expendable_volumes(self.node),
         };
         let progress = self.count(self.progress.to(Phase::Draining, self.now), pods.len());
         Step { progress, actions: vec![Action::Lock(lock)], ..self.to(Phase::Draining).soon(self.now) }

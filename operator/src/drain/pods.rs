@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::refusals::{REFUSED, Refusal};
 use super::{Action, Lock, Overdue, Phase, PodId, Running, SOON, Step};
-use crate::cluster::{Phase as PodPhase, Pod};
+use crate::cluster::{LOCAL_DATA, Phase as PodPhase, Pod};
 use crate::eviction::{Evictions, Fate, PodPlan};
 
 /// Maximum number of a node's pods that terminate concurrently, unless the deadline requires more.
@@ -76,8 +76,12 @@ impl<'a> Running<'a> {
     pub(super) fn empty(&self, lock: Lock) -> Step {
         let deadline = lock.since + self.order.deadline.duration();
         let deadline = self.order.gone_at.map_or(deadline, |gone_at| gone_at.min(deadline));
+        let all = self.pods(Some(&lock));
+        if let Some(reason) = self.data_at_risk(&all, &lock) {
+            return Step { reason: Some(reason), ..self.unlock(Phase::Undoing, lock) };
+        }
         let (mut pods, mut left_behind) = (Vec::new(), Vec::new());
-        for leaving in self.pods(Some(&lock)) {
+        for leaving in all {
             match self.leave_behind(&leaving, deadline) {
                 Some(plan) => left_behind.push(plan),
                 None => pods.push(leaving),
@@ -142,6 +146,14 @@ impl<'a> Running<'a> {
             .filter(is_orphaned)
             .map(|leaving| Action::Delete(id(leaving.pod), 0))
             .collect()
+    }
+
+    /// Describes the local data that the drain would lose, but is not allowed to.
+    fn data_at_risk(&self, pods: &[Leaving<'_>], lock: &Lock) -> Option<String> {
+        match pods.iter().find(|leaving| leaving.plan.fate == Fate::EmptyDir) {
+            Some(leaving) => Some(format!("{LOCAL_DATA}a volume of pod {}", leaving.plan.pod)),
+            None => self.cluster.blocking_volumes(self.node, &self.order.drain, &lock.expendable_volumes),
+        }
     }
 
     /// Decides whether the drain stops waiting for a pod. If so, returns the pod's outcome and the reason to

@@ -194,7 +194,7 @@ impl<'a> Candidate<'a> {
             return None;
         }
         if let Some(annotation) = self.node.opt_out()
-            && self.drain().opt_out == OptOut::Respect
+            && self.drain(now).opt_out == OptOut::Respect
             && !is_manual
         {
             return Some((Turn::Blocked, format!("the node opts out by {annotation}")));
@@ -259,9 +259,15 @@ impl<'a> Candidate<'a> {
 
     /// Whether the node's pods will be removed eventually, regardless of opt-outs and disruption budgets.
     pub(super) fn is_forced(&self, now: Timestamp, may_force: bool) -> bool {
+        self.is_involuntary(now) || may_force && self.deadline().late == Late::Force && !self.by_hand
+    }
+
+    /// Whether the node's next drain is for a machine that will be terminated anyway.
+    fn is_involuntary(&self, now: Timestamp) -> bool {
+        let first = self.causes.iter().map(|cause| cause.at).min().filter(|_| !self.by_hand);
+        let from = first.map_or(now, |first| first.max(now));
         let ends = |cause: &Cause| cause.gone_at.is_some() || cause.kind == CauseKind::Interruption;
-        let is_taken = self.causes.iter().any(|cause| cause.at <= now && ends(cause));
-        is_taken || may_force && self.deadline().late == Late::Force && !self.by_hand
+        self.causes.iter().any(|cause| cause.at <= from && ends(cause))
     }
 
     /// The causes that are due now, in the form that a NodeDrain stores.
@@ -303,8 +309,9 @@ impl<'a> Candidate<'a> {
         self.policy.map(name)
     }
 
-    pub(super) fn drain(&self) -> Drain {
-        self.policy.map(|policy| policy.spec.drain.clone()).unwrap_or_default()
+    pub(super) fn drain(&self, now: Timestamp) -> Drain {
+        let drain = self.policy.map(|policy| policy.spec.drain.clone()).unwrap_or_default();
+        if self.is_involuntary(now) { drain.involuntary() } else { drain }
     }
 
     fn deadline(&self) -> Deadline {

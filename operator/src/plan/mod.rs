@@ -2,9 +2,9 @@
 //! time.
 //!
 //! Each node passes four checks, and the first that fails is reported: it has a cause (`due`), a maintenance
-//! window is open (`candidate`), all its pods can be evicted ([`eviction`](crate::eviction)), and the budgets
-//! allow it (`room`). Due nodes are checked in the order that their policies specify, so the plan also shows
-//! which is next.
+//! window is open (`candidate`), all its pods can be evicted ([`eviction`](crate::eviction)) and no local
+//! volume would be lost, and the budgets allow it (`room`). Due nodes are checked in the order that their
+//! policies specify, so the plan also shows which is next.
 
 mod candidate;
 pub(crate) mod due;
@@ -137,7 +137,7 @@ pub(crate) fn plan_with(
             let mut candidate =
                 Candidate::new(node, cluster, &stalled, question.by_hand.contains(&node.name), now);
             if candidate.is_due(now) {
-                let (plans, drain) = (pods.plan(&candidate, &mut untouched.clone()), candidate.drain());
+                let (plans, drain) = (pods.plan(&candidate, &mut untouched.clone()), candidate.drain(now));
                 candidate.needs_trial = plans.iter().any(|pod| pod.fate.is_tried(&drain));
             }
             candidate
@@ -198,8 +198,11 @@ pub(crate) fn plan_with(
         let mut left_after = left.clone();
         let pods = pods.plan(candidate, &mut left_after);
         let is_forced = candidate.is_forced(now, question.may_force);
-        let drain = candidate.drain();
-        let turn = if !is_forced && pods.iter().any(|pod| pod.fate.prevents(&drain)) {
+        let drain = candidate.drain(now);
+        let turn = if let Some(reason) = cluster.blocking_volumes(candidate.node, &drain, &[]) {
+            reasons.push(reason);
+            Turn::Blocked
+        } else if pods.iter().any(|pod| pod.fate.prevents(&drain, is_forced)) {
             Turn::Blocked
         } else if let Some(reason) = unsupported.get(&candidate.node.name)
             && !candidate.must_go(now)
@@ -321,6 +324,7 @@ fn node(
 struct Pods<'a> {
     by_node: BTreeMap<&'a str, Vec<&'a Pod>>,
     evictions: Evictions<'a>,
+    now: Timestamp,
 }
 
 impl<'a> Pods<'a> {
@@ -331,7 +335,7 @@ impl<'a> Pods<'a> {
                 by_node.entry(node).or_default().push(pod);
             }
         }
-        Self { by_node, evictions: Evictions::new(cluster, now) }
+        Self { by_node, evictions: Evictions::new(cluster, now), now }
     }
 
     fn of(&self, candidate: &Candidate<'_>) -> &[&'a Pod] {
@@ -339,7 +343,7 @@ impl<'a> Pods<'a> {
     }
 
     fn plan(&self, candidate: &Candidate<'_>, left: &mut Left) -> Vec<PodPlan> {
-        let drain = candidate.drain();
+        let drain = candidate.drain(self.now);
         self.of(candidate).iter().map(|pod| self.evictions.plan(pod, &drain, left)).collect()
     }
 }

@@ -13,9 +13,10 @@ use crate::cluster::{Cluster, Workload};
 use crate::error::Error;
 
 /// The object kinds that are read from manifests, each with its supported API version.
-const KINDS: [(&str, &str); 10] = [
+const KINDS: [(&str, &str); 11] = [
     ("v1", "Node"),
     ("v1", "Pod"),
+    ("v1", "PersistentVolume"),
     ("policy/v1", "PodDisruptionBudget"),
     ("apps/v1", "Deployment"),
     ("apps/v1", "StatefulSet"),
@@ -152,6 +153,10 @@ fn add(cluster: &mut Cluster, path: &Path, mut object: Value) -> Result<(), Erro
         }
         ("v1", "Pod") => {
             cluster.pods.push(typed::<k8s_openapi::api::core::v1::Pod>(object).map_err(wrong)?.into());
+        }
+        ("v1", "PersistentVolume") => {
+            let volume = typed::<k8s_openapi::api::core::v1::PersistentVolume>(object).map_err(wrong)?;
+            cluster.volumes.push(volume.into());
         }
         ("policy/v1", "PodDisruptionBudget") => {
             let pdb = typed::<k8s_openapi::api::policy::v1::PodDisruptionBudget>(object).map_err(wrong)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::api::ListParams;
@@ -60,6 +60,7 @@ pub async fn read(client: &Client) -> Result<Cluster, Error> {
         pods: list(client, all(), |it: Pod| Some(it.into())).await?,
         pdbs: list(client, all(), |it: PodDisruptionBudget| Some(it.into())).await?,
         workloads,
+        volumes: list(client, all(), |it: PersistentVolume| Some(it.into())).await?,
         policies: read_policies(client).await?,
         migrations: list(client, all(), |it: NodeMigration| Some(it)).await?,
         drains: list(client, all(), |it: NodeDrain| Some(it)).await?,
@@ -87,6 +88,7 @@ pub async fn read_around(client: &Client, name: &str) -> Result<Cluster, Error> 
         nodes: node.into_iter().map(Into::into).collect(),
         pods: list(client, on_node, |it: Pod| Some(it.into())).await?,
         pdbs: list(client, ListParams::default(), |it: PodDisruptionBudget| Some(it.into())).await?,
+        volumes: list(client, ListParams::default(), |it: PersistentVolume| Some(it.into())).await?,
         attachments: list(client, ListParams::default(), |it: VolumeAttachment| Some(it.into())).await?,
         ..Cluster::default()
     };

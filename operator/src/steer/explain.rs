@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use super::order::kept_for_others;
 use super::{Change, Limits, name_of, open_drain, phase};
 use crate::api::{Condition, Held, Late, NodeDrain, NodeDrainStatus, Phase, WAITING};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, LOCAL_DATA};
 use crate::drain::{MachineEnds, Order, Overdue, REFUSED, Step};
 use crate::eviction::{Fate, PodPlan};
 use crate::plan::{NodePlan, Plan, Turn, halt, replacement};
@@ -140,6 +140,9 @@ impl Stepped<'_> {
                 (reason, message + &remaining)
             }
             (Phase::Detaching, Some(reason), _) => ("VolumesAttached", reason.clone()),
+            (Phase::Pending, Some(reason), _) if reason.starts_with(LOCAL_DATA) => {
+                ("Blocked", reason.clone())
+            }
             (Phase::Pending | Phase::Admitted | Phase::Draining, Some(reason), _) => {
                 ("NodeLocked", reason.clone())
             }

@@ -29,6 +29,8 @@ pub fn order(drain: &NodeDrain, cluster: &Cluster, limits: Limits, now: Timestam
         (_, None) if has(CauseKind::Interruption) => Overdue::Persist,
         (_, None) => Overdue::Undo { backoff: deadline.undo_backoff, max: deadline.max_undos },
     };
+    let options = policy.map(|policy| policy.spec.drain.clone()).unwrap_or_default();
+    let is_involuntary = gone_at.is_some() || has(CauseKind::Interruption);
     let keeps_machine = spec.keep_machine || node.is_some_and(|node| kept_for_others(drain, node).is_some());
     let provider = policy.and_then(|policy| policy.spec.provider.clone()).filter(|_| !keeps_machine);
     let provider = status.provider.or(provider);
@@ -41,7 +43,7 @@ pub fn order(drain: &NodeDrain, cluster: &Cluster, limits: Limits, now: Timestam
         deadline: deadline.after,
         gone_at,
         overdue,
-        drain: policy.map(|policy| policy.spec.drain.clone()).unwrap_or_default(),
+        drain: if is_involuntary { options.involuntary() } else { options },
         machine_ends: provider.map_or(MachineEnds::ByHand, MachineEnds::ByProvider),
         is_replaced: !has(CauseKind::ScaleDown),
         is_as_desired: node.is_some_and(|node| is_as_desired(drain, cluster, node, now)),

@@ -9,7 +9,7 @@ use crate::api::{
     CauseKind, Condition, MigrationPhase, NodeDrain, NodeMigration, NodeMigrationStatus, NodePolicy,
     NodePolicyStatus, Phase, WAITING,
 };
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, LOCAL_DATA};
 use crate::desired::Opinion;
 use crate::lint;
 use crate::plan::{NodePlan, Plan, Turn, due, halt, hosts, replacement, stall};
@@ -275,7 +275,9 @@ fn blocked_by(plan: &Plan, migration: &str) -> Option<(&'static str, String)> {
         return Some(("OperatorNode", format!("{} stays: {reason}", node.node)));
     }
     let Some(pod) = node.pods.iter().find(|pod| pod.fate.bars_node()) else {
-        return Some(("NodeOptsOut", format!("{} stays: {}{more}", node.node, node.reasons.last()?)));
+        let reason = node.reasons.last()?;
+        let kind = if reason.starts_with(LOCAL_DATA) { "LocalVolumes" } else { "NodeOptsOut" };
+        return Some((kind, format!("{} stays: {reason}{more}", node.node)));
     };
     let reason = pod.reason.as_deref().unwrap_or_default();
     Some(("PodsNeverGo", format!("{} stays because of {}: {reason}{more}", node.node, pod.pod)))

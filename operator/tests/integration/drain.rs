@@ -89,6 +89,7 @@ impl World {
             }),
             is_mirror: false,
             has_empty_dir: false,
+            claims: Vec::new(),
             opt_out: None,
         });
         uid

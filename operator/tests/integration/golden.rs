@@ -28,6 +28,7 @@ struct Node {
     age: Span,
     zone: Option<String>,
     pool: Option<String>,
+    labels: Value,
     kernel: String,
     annotations: Value,
     ready: bool,
@@ -41,6 +42,7 @@ impl Default for Node {
             age: Span::from_hours(24),
             zone: None,
             pool: None,
+            labels: json!({}),
             kernel: "6.8.0-48-generic".to_owned(),
             annotations: json!({}),
             ready: true,
@@ -67,7 +69,7 @@ struct Pods {
     /// How long ago the pods should have terminated.
     overdue: Option<Span>,
     finalizers: Vec<String>,
-    empty_dir: bool,
+    volumes: Value,
     node_selector: Value,
     affinity: Value,
     tolerations: Value,
@@ -85,7 +87,7 @@ impl Default for Pods {
             annotations: json!({}),
             overdue: None,
             finalizers: Vec::new(),
-            empty_dir: false,
+            volumes: Value::Null,
             node_selector: Value::Null,
             affinity: Value::Null,
             tolerations: Value::Null,
@@ -105,6 +107,7 @@ fn node(name: &str, node: Node) -> Vec<Value> {
     let labels: Value = [("topology.kubernetes.io/zone", &node.zone), ("pool", &node.pool)]
         .into_iter()
         .filter_map(|(key, value)| Some((key.to_owned(), json!(value.as_ref()?))))
+        .chain(node.labels.as_object().cloned().unwrap_or_default())
         .collect::<serde_json::Map<_, _>>()
         .into();
     let taints: Vec<Value> =
@@ -156,7 +159,7 @@ fn pods(name: &str, pods: Pods) -> Vec<Value> {
                 "affinity": pods.affinity,
                 "tolerations": pods.tolerations,
                 "containers": [],
-                "volumes": if pods.empty_dir { json!([{ "name": "v", "emptyDir": {} }]) } else { json!([]) },
+                "volumes": pods.volumes,
             },
             "status": {
                 "phase": pods.phase,
@@ -169,6 +172,7 @@ fn pods(name: &str, pods: Pods) -> Vec<Value> {
 }
 
 /// Builds an object from a literal `spec`. Pod selectors default to the app with the object's name.
+/// A volume is bound to the claim with its name, and `on` is its node affinity term.
 fn other(kind: &str, name: &str, mut spec: Value) -> Value {
     let (namespace, name) = name.split_once('/').unwrap_or(("default", name));
     let selector = json!({ "matchLabels": { "app": name } });
@@ -183,6 +187,14 @@ fn other(kind: &str, name: &str, mut spec: Value) -> Value {
             let template = json!({ "metadata": { "labels": { "app": name } } });
             spec = json!({ "replicas": spec, "selector": selector, "template": template });
             ("apps/v1", "Deployment")
+        }
+        "volume" => {
+            let is_claimed = spec["status"]["phase"] != "Available";
+            spec["claimRef"] = json!(is_claimed.then(|| json!({ "namespace": namespace, "name": name })));
+            if let Some(term) = spec.as_object_mut().and_then(|spec| spec.remove("on")) {
+                spec["nodeAffinity"] = json!({ "required": { "nodeSelectorTerms": [term] } });
+            }
+            ("v1", "PersistentVolume")
         }
         "policy" => ("ops.keelson.dev/v1alpha1", "NodePolicy"),
         "migration" => ("ops.keelson.dev/v1alpha1", "NodeMigration"),

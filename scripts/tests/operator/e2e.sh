@@ -5,7 +5,7 @@
 #
 # Two replicas run with the chart's service account and settings. Each scenario is a file in scenarios/ that says what it asserts:
 #   migration (--nodes, --kills), deadlines, preemptible (--preemptible), webhook, interruptions, notice, strict-pdb, returning-pod,
-#   force, stale-image, reboot, waiting, presets
+#   force, stale-image, reboot, waiting, local-data, presets
 # All of these run by default. `idle` (--idle) and `memory` run only if named, and need a release build. Exits 1 on any finding.
 # env: PEERS (default ~/.cache/keelson-peers) has the binaries in bin/, helm among them.
 #      SERVER is the store: a release build of keelson by default; etcd works too. OPERATOR (default target/debug/keelson-operator).
@@ -48,7 +48,7 @@ PERMISSIVE="{maxUnavailable: 100%, force: {enabled: true},
 DEFAULTS="{preemptible: {enabled: true}, providers: {test: $TEST_PROVIDER}}"
 
 stage "$PERMISSIVE" migration
-stage "$PERMISSIVE" preemptible "deadlines webhook strict-pdb returning-pod waiting" "force stale-image reboot"
+stage "$PERMISSIVE" preemptible "deadlines webhook strict-pdb returning-pod waiting" "force stale-image reboot local-data"
 stage "$DEFAULTS" notice "interruptions presets"
 [ ${#SELECTED[@]} = 0 ] || stage "$PERMISSIVE" idle
 [ ${#SELECTED[@]} = 0 ] || stage "$PERMISSIVE" memory

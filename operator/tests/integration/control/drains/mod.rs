@@ -1,6 +1,7 @@
 //! Drains among what real clusters contain: webhooks, stubborn PDBs, pods that return or never terminate, and
 //! failing providers.
 
+mod local_data;
 mod other_tools;
 mod outages;
 mod replacements;
