@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 /// The crate's layers, lowest first. A module belongs to the first layer that contains it.
 const LAYERS: &str = "util errors values runtime logging net descriptors data_dir tls protocol bolt auth client discovery config peers \
     metrics api gateway http settings tools \
-    serve::startup serve::request serve::connection serve::member serve::shard serve::directory_size \
+    serve::startup serve::request serve::connection serve::member serve::shard serve::directory_checks \
     serve::listeners serve::launch serve::home serve commands";
 
 fn level(path: &[&str]) -> Option<usize> {
