@@ -112,7 +112,9 @@ async fn a_rate_limit_covers_its_prefix_alone_and_never_the_policy() {
     }
     assert_eq!(server.store.put(put("a/2", "")).await.map(drop), Err(Error::TooManyRequests));
     let all = Range { key: bytes("\0"), range_end: bytes("\0"), ..Range::default() };
-    assert_eq!(server.store.range(all).await.map(drop), Err(Error::TooManyRequests), "a list touches it");
+    assert_eq!(server.store.range(all).await.map(drop), Ok(()), "a wider list");
+    let own = Range { key: bytes("a/"), range_end: bytes("a0"), ..Range::default() };
+    assert_eq!(server.store.range(own).await.map(drop), Err(Error::TooManyRequests), "a list of the prefix");
     server.put("b", "").await;
     tokio::time::sleep(Duration::from_millis(1100)).await;
     assert_eq!(server.get("a/2", 0).await, None);

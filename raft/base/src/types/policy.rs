@@ -138,7 +138,7 @@ pub struct RateLimit {
     /// If set, the limit applies only to this user's requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// If set, the limit applies only to requests that touch a key with this prefix.
+    /// If set, the limit applies only to requests with a key, or a whole range, within this prefix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
     /// The sustained rate.
@@ -329,12 +329,14 @@ impl Kubernetes {
     }
 }
 
+/// Whether a request counts toward `limit`. A range that reaches beyond the limit's prefix does not, or the
+/// tenant of that prefix could use up the rate of requests that cover all tenants.
 pub fn limit_matches(limit: &RateLimit, keys: &[Keys<'_>], user: Option<&str>) -> bool {
     limit.user.as_deref().is_none_or(|name| Some(name) == user)
         && limit
             .prefix
             .as_ref()
-            .is_none_or(|prefix| keys.iter().any(|keys| overlaps(*keys, prefix.as_bytes())))
+            .is_none_or(|prefix| keys.iter().any(|keys| lies_within(*keys, prefix.as_bytes())))
 }
 
 impl QuotaUsage {
@@ -353,11 +355,6 @@ fn lies_within((key, range_end): Keys<'_>, prefix: &[u8]) -> bool {
         && (range_end.is_empty()
             || range_end != [0]
                 && (range_end.starts_with(prefix) || range_end.split_last() == Some((&(last + 1), head))))
-}
-
-/// Whether any key of the range starts with `prefix`.
-fn overlaps((key, range_end): Keys<'_>, prefix: &[u8]) -> bool {
-    key.starts_with(prefix) || key < prefix && (range_end == [0] || range_end > prefix)
 }
 
 #[cfg(test)]
@@ -433,16 +430,21 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_limit_covers_every_request_that_touches_its_prefix() {
-        for (key, end, want) in [
-            ("b/1", "", true),
-            ("a", "", false),
-            ("a", "b/", false),
-            ("a", "b/1", true),
-            ("a", "\0", true),
-            ("c", "\0", false),
+    fn a_rate_limit_covers_the_keys_and_ranges_within_its_prefix() {
+        let limit =
+            RateLimit { user: None, prefix: Some("b/".to_owned()), requests_per_second: 1, burst: None };
+        for (keys, want, why) in [
+            (&[("b/1", "")][..], true, "a key"),
+            (&[("a", "")], false, "another key"),
+            (&[("a", ""), ("b/1", "")], true, "another key does not exempt a transaction"),
+            (&[("b/", "b0")], true, "the whole prefix"),
+            (&[("a", "c")], false, "a wider range"),
+            (&[("b/1", "c")], false, "a later page of a wider list"),
+            (&[("b/", "\0")], false, "to the end of all keys"),
         ] {
-            assert_eq!(overlaps((key.as_bytes(), end.as_bytes()), b"b/"), want, "{key}..{end}");
+            let keys: Vec<Keys<'_>> =
+                keys.iter().map(|(key, end)| (key.as_bytes(), end.as_bytes())).collect();
+            assert_eq!(limit_matches(&limit, &keys, None), want, "{why}");
         }
     }
 }
