@@ -37,7 +37,7 @@ use home::Progress;
 use startup::auto_join::AutoJoin;
 use startup::once::OneTime;
 use startup::switch::Switch;
-use startup::{first_start, mlock, notify};
+use startup::{first_start, mlock, notify, signals};
 
 pub use crate::errors::ServeError;
 pub use crate::peers::dialer_over;
@@ -133,6 +133,7 @@ fn join(thread: std::thread::JoinHandle<Result<(), ServeError>>) -> Result<(), S
 /// # Errors
 /// As [`Server::start`] and [`Server::wait`].
 pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
+    signals::ignore_signals()?;
     crate::descriptors::raise_limit();
     if config.feature_gates.set_member_local_addr {
         crate::peers::egress::set_source(&config.initial_advertise_peer_urls);
