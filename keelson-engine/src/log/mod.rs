@@ -80,6 +80,7 @@ pub(crate) use link::HeldSegments;
 pub use positions::{GroupPosition, Positions, TermStart};
 pub(crate) use read::Location;
 pub(crate) use recover::LogExtent;
+pub use recover::TornTail;
 pub use reserve::RESERVE;
 pub use scavenge::EntryVisitor;
 pub(crate) use scavenge::{ScavengedLog, unless_corrupt};
@@ -251,6 +252,7 @@ pub struct Log {
     counters: Counters,
     /// Damage that readers have met.
     damages: Damages,
+    torn_tail: Option<TornTail>,
 }
 
 impl std::fmt::Debug for Log {
@@ -281,6 +283,12 @@ impl Log {
     /// format version; [`Error::Io`] and [`Error::Full`].
     pub fn open(disk: Arc<dyn Disk>, options: LogOptions, checkpoint: Option<&LogCheckpoint>) -> Result<Log> {
         recover::open(disk, options, checkpoint).inspect(|log| log.keep_newest_open(true))
+    }
+
+    /// The write that [`Log::open`] discarded from the end of the log, if any.
+    #[must_use]
+    pub fn torn_tail(&self) -> Option<&TornTail> {
+        self.torn_tail.as_ref()
     }
 
     /// Takes records, in this order, into the frame being filled. Memory only; entries can be read at once.

@@ -9,8 +9,9 @@
 
 use super::checkpoint::{Cut, LogCheckpoint};
 use super::footer::{self, FooterGroup};
-use super::format::{FRAME_HEADER, HEADER_PAGE, SEAL_AT, Seal, SegmentHeader};
+use super::format::{FRAME_HEADER, FrameHeader, HEADER_PAGE, SEAL_AT, Seal, SegmentHeader};
 use super::index::{Index, Place, Summary};
+use super::intact::IntactRecords;
 use super::pool::{Pool, PoolFile};
 use super::prepare::{Preparation, write_mark};
 use super::reserve::Reserve;
@@ -19,6 +20,7 @@ use super::segment::{Sealed, Segment, Segments};
 use super::state::{Filling, State, ranges};
 use super::survey::{FoundSegment, Survey, corrupt};
 use super::trim::is_oversized;
+use super::window::Window;
 use super::witness::{self, Facts, LOG_END, Witness};
 use super::{GroupId, Kind, Log, LogOptions};
 use crate::damages::Damages;
@@ -31,6 +33,32 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::IoSlice;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, Weak};
+
+/// How far behind an invalid frame header the frame's records are searched, bytes.
+const TORN_SEARCH_BYTES: u64 = 64 << 10;
+
+/// The last write of a log, which [`Log::open`] found incomplete or corrupt and discarded. If a crash
+/// interrupted it, it was never acknowledged. If it was corrupted after its sync, its records are lost.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TornTail {
+    /// Name of the segment file.
+    pub file: String,
+    /// Offset of the write's frame in the file.
+    pub offset: u64,
+    /// Length of the frame's records, bytes; `None` if its header is invalid.
+    pub bytes: Option<u32>,
+}
+
+impl TornTail {
+    /// Describes the invalid frame `seq`, which belongs at `offset`.
+    fn read(place: &PoolFile, offset: u64, seq: u64) -> Result<TornTail> {
+        let mut window = Window::new(place.file.as_ref(), place.len, 0, 0);
+        let header = window.get(offset, FRAME_HEADER).map_err(|error| Error::io(&place.name, &error))?;
+        let header = header.and_then(FrameHeader::decode).filter(|it| it.flags == 0 && it.seq == seq);
+        Ok(TornTail { file: place.name.clone(), offset, bytes: header.map(|it| it.len) })
+    }
+}
 
 /// What a start finds.
 pub(super) struct Judged {
@@ -110,6 +138,10 @@ pub(super) fn open(
 ) -> Result<Log> {
     let judged = judge(disk.as_ref(), &options, checkpoint)?;
     let Judged { found, torn, free, next_uid, pool, mut replay } = judged;
+    let torn_tail = replay.torn_tail(&torn)?;
+    if let Some(TornTail { file, offset, .. }) = &torn_tail {
+        ::log::warn!("discarding a torn or corrupt write at the end of the log: {file}, offset {offset}");
+    }
     if let Some(end) = &replay.end {
         let (file, name) = end.segment.readable()?;
         if file.is_write_protected().map_err(|error| Error::io(name, &error))? {
@@ -145,6 +177,7 @@ pub(super) fn open(
         poison: OnceLock::new(),
         counters: super::Counters::default(),
         damages: Damages::default(),
+        torn_tail,
     })
 }
 
@@ -323,6 +356,23 @@ impl Replay {
             self.state.seal(segment, scanned.end, last_seq, &summary);
         }
         Ok((last_seq, sealed))
+    }
+
+    /// The write that follows the last intact frame: in one of the `torn` segments, or in the newest.
+    fn torn_tail(&self, torn: &[PoolFile]) -> Result<Option<TornTail>> {
+        let seq = self.state.durable.seq + 1;
+        if let Some(place) = torn.first() {
+            return TornTail::read(place, HEADER_PAGE, seq).map(Some);
+        }
+        let Some(LogEnd { segment, header, scanned, .. }) = &self.end else { return Ok(None) };
+        let Some(place) = segment.place().filter(|_| !scanned.marked) else { return Ok(None) };
+        let tail = TornTail::read(place, scanned.end, seq)?;
+        // Without a frame header, only a record of this incarnation tells a write from a reused file's old bytes.
+        let part = scanned.end..scanned.end + TORN_SEARCH_BYTES;
+        let records = IntactRecords::new(place.file.as_ref(), header.incarnation, part);
+        let has_record = records.and_then(|mut records| Ok(records.next()?.is_some()));
+        let has_record = has_record.map_err(|error| Error::io(&place.name, &error))?;
+        Ok((tail.bytes.is_some() || has_record).then_some(tail))
     }
 
     /// The state that appending goes on from.

@@ -165,8 +165,37 @@ fn rot_in_the_last_frame_is_told_from_a_torn_write_by_the_mark() {
             Ok(log) => {
                 assert!(!marked && !reopened, "{why}");
                 assert_eq!(log.bounds(0).unwrap().last, (1, 2));
+                assert!(log.torn_tail().is_some());
             }
             Err(error) => panic!("{error}"),
         }
+    }
+}
+
+#[test]
+fn a_discarded_last_write_is_reported_once() {
+    const BODY: u64 = (format::FRAME_HEADER + format::RECORD_HEAD) as u64;
+    for (len, file, flipped, has_header, why) in [
+        (100, "00000001.seg", None, false, "an intact log without a mark"),
+        (100, "00000001.seg", Some(BODY + 50), true, "the body"),
+        (100, "00000001.seg", Some(BODY - 20), true, "the record header"),
+        (100, "00000001.seg", Some(20), false, "the frame header"),
+        (9000, "00000002.seg", Some(BODY + 50), true, "the first frame of a segment"),
+        (9000, "00000002.seg", Some(20), false, "its header"),
+    ] {
+        let disk = MemoryDisk::new();
+        let log = open(&disk, 1, None).unwrap();
+        for (index, len) in [(1, 9000), (2, len)] {
+            log.append([entry(0, 1, index, vec![1; len])]).unwrap();
+            log.commit_step().unwrap();
+        }
+        let offset = u64::from(log.entries(0, 2, 3, 0).unwrap()[0].body_offset) - BODY;
+        if let Some(at) = flipped {
+            disk.flip_bit(file, offset + at, 3);
+        }
+        let log = open(&disk, 2, None).unwrap();
+        let got = log.torn_tail().map(|tail| (tail.file.as_str(), tail.offset, tail.bytes.is_some()));
+        assert_eq!(got, flipped.map(|_| (file, offset, has_header)), "{why}");
+        assert_eq!(open(&disk, 3, None).unwrap().torn_tail(), None, "{why}");
     }
 }

@@ -111,6 +111,15 @@ pub(super) async fn open_engine<G>(
             };
             match (opened, known) {
                 (Ok(opened), known) => {
+                    if let Some(tail) = opened.engine.log().torn_tail() {
+                        tracing::warn!(
+                            file = tail.file,
+                            offset = tail.offset,
+                            bytes = tail.bytes,
+                            "discarded a torn or corrupt write at the end of the log; it was never acknowledged if a \
+                             crash interrupted it, but this member has lost it if the disk corrupted it"
+                        );
+                    }
                     return Ok(OpenEngine {
                         opened,
                         known,

@@ -8,6 +8,7 @@ mod missing;
 
 use std::os::unix::fs::FileExt as _;
 
+use crate::common::hosts::Hosts;
 use crate::common::{eventually, page};
 use cluster::{Cluster, Fault};
 
@@ -16,6 +17,30 @@ async fn all_are_repaired(cluster: &Cluster) {
         cluster.serves_all(n).await;
         eventually("the repair", async || cluster.is_intact(n).then_some(())).await;
     }
+}
+
+#[tokio::test]
+async fn a_start_logs_the_write_that_it_discards() {
+    const VALUE: &str = "the last write before the crash";
+    let mut hosts = Hosts::new("--value-compression=false --log-segment-bytes=1MiB").found(1);
+    // These files may come to prove that the write was durable.
+    let before = ["LOG-END", "COMMIT"].iter().flat_map(|name| hosts.files(0, name));
+    let before: Vec<_> = before.map(|path| (std::fs::read(&path).unwrap(), path)).collect();
+    hosts.put(0, "k", VALUE).await;
+    hosts.kill(0);
+    for (bytes, path) in before {
+        std::fs::write(path, bytes).unwrap();
+    }
+    for path in hosts.files(0, ".seg") {
+        let mut bytes = std::fs::read(&path).unwrap();
+        if let Some(at) = bytes.windows(VALUE.len()).position(|it| it == VALUE.as_bytes()) {
+            bytes[at..].fill(0);
+            std::fs::write(path, bytes).unwrap();
+        }
+    }
+    hosts.spawn(0, 1, "");
+    let line = hosts.logs(0, "discarded a torn or corrupt write");
+    assert!(line.contains(r#""level":"warn""#) && line.contains(".seg"), "{line}");
 }
 
 #[tokio::test]
