@@ -34,7 +34,7 @@ use crate::descriptors::Slot;
 use crate::net::dial::first;
 use crate::runtime::stream::Stream;
 use crate::runtime::thread;
-use crate::tls::Tls;
+use crate::tls::{Revocable, Tls};
 use crate::util::task::spawn;
 
 /// The HTTP path that is upgraded to raft's stream.
@@ -144,7 +144,10 @@ async fn connect(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Box<dyn Connec
     let (stream, host) = connect_plain(&url).await?;
     match tls {
         _ if !url.scheme().is_secure() => Ok(stream),
-        Some(tls) => Ok(Box::new(tls.connect(tls.buffered(stream), host).await?)),
+        Some(tls) => {
+            let stream = tls.connect(tls.buffered(stream), host).await?;
+            Ok(Box::new(Revocable::new(tls, stream, |it| it.get_ref().1.peer_certificates())))
+        }
         None => Err(io::Error::other(
             "its URL needs TLS; start this member with --peer-cert-file, --peer-key-file and --peer-trusted-ca-file",
         )),

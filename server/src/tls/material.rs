@@ -100,6 +100,11 @@ impl Material {
         })
     }
 
+    /// Whether a revocation list has one of `serials`.
+    pub(super) fn revokes(&self, serials: &[Vec<u8>]) -> bool {
+        self.clients.as_ref().is_some_and(|trust| serials.iter().any(|serial| trust.revoked.contains(serial)))
+    }
+
     /// A new certificate verifier for an incoming connection; `None` if clients need no certificate.
     /// With `member_hosts`, the certificate must be for one of those.
     pub(super) fn client_check(&self, member_hosts: Option<Vec<String>>) -> Option<Arc<Check>> {

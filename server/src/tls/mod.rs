@@ -9,7 +9,7 @@
 //!    need no CA file.
 //! 4. `material`: the parsed certificates and keys that handshakes share; `words`: etcd's error messages for
 //!    failed handshakes; `client`: TLS for the subcommands.
-//! 5. This file: [`Tls`], one for each kind of port.
+//! 5. This file: [`Tls`], one for each kind of port; `revocable`: applies revocations to open connections.
 //!
 //! The crate `keelson-tls` verifies chains and loads keys. Sockets, HTTP and authorization are left to the
 //! callers.
@@ -30,6 +30,7 @@ mod origin;
 mod own;
 mod pem;
 mod protocol;
+mod revocable;
 mod revocation;
 mod settings;
 #[cfg(test)]
@@ -59,6 +60,7 @@ use members::Members;
 pub(crate) use members::Roster;
 pub use names::Names;
 pub use protocol::Protocol;
+pub(crate) use revocable::Revocable;
 pub use settings::{AllowedNames, Audience, Certificate, PemFiles, TlsSettings};
 use verify::{Check, Presented};
 
@@ -68,11 +70,12 @@ use crate::util::clock;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes that are read from a peer's socket at once.
 const PEER_BUFFER_BYTES: usize = 64 * 1024;
-/// Minimum time between two checks for changed TLS files. Only handshakes trigger a check.
+/// Minimum time between two checks for changed TLS files. Handshakes trigger a check, and so does
+/// traffic on a port with a revocation file.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The TLS state of one port. Its files are reloaded as connections arrive, at most once a second. Existing
-/// connections are not affected.
+/// The TLS state of one port. Its files are reloaded at most once a second. Only a revocation affects open
+/// connections.
 pub struct Tls {
     settings: TlsSettings,
     reload_state: Mutex<ReloadState>,

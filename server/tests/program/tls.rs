@@ -271,6 +271,36 @@ fn files_are_replaced_while_a_watch_goes_on() {
 }
 
 #[test]
+fn a_revocation_ends_open_connections() {
+    let (dir, ours, client) = (tempfile::tempdir().expect("a directory"), Authority::new("ours"), port());
+    let (ca, crl) = (dir.path().join("ca.crt"), dir.path().join("revoked.crl"));
+    std::fs::write(&ca, &ours.pem).expect("written");
+    std::fs::write(&crl, ours.revoke(9)).expect("written");
+    let mut flags = files(&ours.issue("", "127.0.0.1", |_| {}), dir.path());
+    flags.extend([
+        format!("--trusted-ca-file={}", ca.display()),
+        format!("--client-crl-file={}", crl.display()),
+    ]);
+    let (running, lines) = start(dir.path(), &format!("https://127.0.0.1:{client}"), &flags);
+    run(async {
+        let connect = async |serial: u64| {
+            let pair = ours.issue("alice", "a", |params| params.serial_number = Some(serial.into()));
+            let stream = ours.client(Some(&pair)).connect(client, "h2").await.expect("connected");
+            KvClient::new(Connection::over(stream).await)
+        };
+        let (mut kept, mut revoked) = (connect(0xaa).await, connect(0xbb).await);
+        let get = RangeRequest { key: Bytes::from("a"), ..Default::default() };
+        soon(revoked.range(get.clone())).await.expect("not revoked yet");
+        std::fs::write(&crl, ours.revoke(0xbb)).expect("written");
+        tokio::time::sleep(Duration::from_millis(2100)).await;
+        soon(revoked.range(get.clone())).await.expect_err("revoked");
+        soon(kept.range(get)).await.expect("another certificate");
+    });
+    lines.find("certificate was revoked");
+    running.end("TERM");
+}
+
+#[test]
 fn a_certificate_of_its_own_lasts() {
     let dir = tempfile::tempdir().expect("a directory");
     let client = port();

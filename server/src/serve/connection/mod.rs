@@ -49,7 +49,7 @@ use crate::descriptors::Accepted;
 use crate::peers;
 use crate::runtime::executor::Executor;
 use crate::settings::ListenSettings;
-use crate::tls::Session;
+use crate::tls::{Revocable, Session};
 use crate::util::flag::Flag;
 use authority::Repaired;
 use buffer::Spare;
@@ -193,6 +193,7 @@ impl Connections {
                         () = stopping.raised() => return,
                     };
                     if let Some((stream, session)) = accepted {
+                        let stream = Revocable::new(&tls, stream, |it| it.get_ref().1.peer_certificates());
                         self.serve_http(stream, front(Some(session)), &intake, stopping).await;
                     }
                 }
