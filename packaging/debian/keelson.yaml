@@ -1,7 +1,8 @@
 # Keelson's configuration. The keys are the flags that `keelson --help` lists, as in etcd's configuration file.
-# Flags and ETCD_* variables are ignored when this file is used.
+# Flags and ETCD_* variables are ignored when this file is used. A security restriction among them must be in this file too.
 #
-# As shipped: a cluster of one member, without TLS or authentication. Every user of this machine has full access, and no other machine has.
+# As shipped: a cluster of one member, without TLS or authentication. Every user of this machine has full access.
+# Other machines and web pages have none.
 
 name: default
 data-dir: /var/lib/keelson

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use sorted::DynSort as _;
 
 use crate::values::ValueError;
-use crate::values::url::UrlList;
+use crate::values::url::Url;
 
 /// A set of names, or all of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl Allowed {
     }
 }
 
-/// Origins: `*`, or URLs.
+/// Origins: `*`, or URLs in the form that browsers send, which has no default port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Origins(pub(crate) Allowed);
 
@@ -46,8 +46,13 @@ impl FromStr for Origins {
         if text.is_empty() || text == "*" {
             return Ok(Origins(Allowed::from_names(text)));
         }
-        let urls: UrlList = text.parse()?;
-        Ok(Origins(Allowed::Only(urls.0.iter().map(|url| url.as_str().to_owned()).collect())))
+        let origin = |text: &str| match reqwest::Url::parse(text) {
+            Ok(url) if matches!(url.scheme(), "http" | "https") && url.path() == "/" => {
+                Ok(url.origin().ascii_serialization())
+            }
+            _ => text.parse::<Url>().map(|url| url.to_string()),
+        };
+        Ok(Origins(Allowed::Only(text.split(',').map(origin).collect::<Result<_, _>>()?)))
     }
 }
 
@@ -67,6 +72,14 @@ mod tests {
         ] {
             let origins = text.parse::<Origins>().ok();
             assert_eq!(origins.map(|origins| origins.0.contains("http://a:1")), want, "{text:?}: {why}");
+        }
+    }
+
+    #[test]
+    fn origins_have_the_form_that_browsers_send() {
+        for text in ["https://a.example", "https://a.example:443", "https://A.example/"] {
+            let want = Origins(Allowed::Only(vec!["https://a.example".to_owned()]));
+            assert_eq!(text.parse(), Ok(want), "{text}");
         }
     }
 

@@ -103,6 +103,7 @@ fn similar(command: &clap::Command, name: &str) -> Option<String> {
 pub(super) fn closest<'a>(known: impl Iterator<Item = &'a str>, word: &str) -> Option<&'a str> {
     let limit = 1 + word.chars().count() / 4;
     known
+        .filter(|known| known.len().abs_diff(word.chars().count()) <= limit)
         .map(|known| (distance(known, word), known))
         .filter(|(distance, _)| *distance <= limit)
         .min()

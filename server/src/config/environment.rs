@@ -1,7 +1,7 @@
 //! The environment: `ETCD_A_B` sets `--a-b`, `KEELSON_C` sets Keelson's own `--c`. So does `ETCD_C`, since some
 //! managers of etcd pass on no other variables.
 //!
-//! A flag wins over its variable; an empty variable sets nothing. A variable of these families that means nothing is
+//! A flag wins over its variable; an empty variable sets nothing, except that of the client CA. A variable of these families that means nothing is
 //! worth a warning, since it is most often a misspelling. Notices are etcd's, word by word.
 
 use std::ffi::OsString;
@@ -11,6 +11,7 @@ use sorted::VecMap;
 
 use super::flags::{Flags, IGNORED, OWN_SECTION};
 use super::given::{Given, Origin};
+use super::guards::CLIENT_CA;
 use super::notice::Notice;
 use crate::errors::ConfigError;
 
@@ -82,7 +83,8 @@ pub(crate) fn settings(
             rest.push(Notice::ShadowedVariable { name: variable.clone() });
             continue;
         }
-        if value.is_empty() || flag.is_none() && !is_ignored(variable) {
+        let is_unset = value.is_empty() && flag.is_none_or(|flag| flag != CLIENT_CA);
+        if is_unset || flag.is_none() && !is_ignored(variable) {
             rest.push(Notice::UnknownVariable { text: format!("{variable}={}", value.to_string_lossy()) });
             continue;
         }
@@ -99,6 +101,16 @@ pub(crate) fn settings(
     }
     notices.append(&mut rest);
     Ok(settings)
+}
+
+/// Every variable as it was written, known or not, with its name after the prefix as the flag.
+pub(super) fn written(variables: &Variables) -> Vec<Given> {
+    let written = |(variable, value): (&String, &OsString)| Given {
+        flag: variable.split_once('_').map_or("", |(_, name)| name).to_owned(),
+        value: value.to_string_lossy().into_owned(),
+        origin: Origin::Environment(variable.clone()),
+    };
+    variables.iter().map(written).collect()
 }
 
 /// Whether it is the variable of a flag that is accepted and ignored.

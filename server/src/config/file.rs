@@ -3,6 +3,7 @@
 //! LAYOUT: one mapping. Keys are the flags' names in any case; a value has the flag's type, a duration without a
 //! unit is nanoseconds, lists of URLs are one text with commas. The keys in `NESTED` hold mappings of their own.
 //! A key that no flag has is ignored, as by etcd, but not without a warning. So is all but the last value of a repeated key.
+//! `guards` rejects a restriction that is lost in this way.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -106,11 +107,6 @@ pub(crate) fn settings(text: &str, notices: &mut Vec<Notice>) -> Result<Vec<Give
     let entries = entries("the configuration file", &document, notices).map_err(|error| {
         ConfigError::Invalid { message: error.to_string(), hint: yaml::pasted_text_hint(text) }
     })?;
-    if entries.is_empty() {
-        notices.push(Notice::Warning(
-            "the configuration file is empty; all settings have their defaults".to_owned(),
-        ));
-    }
     let mut settings = Vec::new();
     if let Node::Mapping(written) = &document {
         // No value of a deny-list is dropped, even if its key is repeated.
@@ -122,7 +118,7 @@ pub(crate) fn settings(text: &str, notices: &mut Vec<Notice>) -> Result<Vec<Give
     }
     for (key, value) in &entries {
         let name = key.trim().to_ascii_lowercase();
-        if *value == Node::Null {
+        if *value == Node::Null && name != guards::CLIENT_CA {
             continue;
         }
         if let Some(flags) = nested_flags(&name) {
@@ -151,6 +147,36 @@ pub(crate) fn settings(text: &str, notices: &mut Vec<Notice>) -> Result<Vec<Give
     Ok(settings)
 }
 
+/// Every value in `text` as it was written, with its key and sections as the flag. That includes unknown and
+/// repeated keys, and later documents.
+pub(super) fn written(text: &str) -> Vec<Given> {
+    /// Longer keys resemble no setting, and would be copied for each of their values.
+    const KEY_BYTES_MAX: usize = 128;
+    fn collect(key: &str, node: &Node, written: &mut Vec<Given>) {
+        let value = match node {
+            _ if key.len() > KEY_BYTES_MAX => return,
+            Node::Null => return,
+            Node::Bool(on) => on.to_string(),
+            Node::Text(text) => text.clone(),
+            Node::Integer(number) => number.to_string(),
+            Node::Float(number) => number.to_string(),
+            Node::List(items) => return items.iter().for_each(|item| collect(key, item, written)),
+            Node::Mapping(entries) if !entries.is_empty() => {
+                // Overriding a merged value is deliberate.
+                for (inner, node) in entries.iter().filter(|(inner, _)| inner != "<<") {
+                    collect(format!("{key}.{}", inner.escape_debug()).trim_start_matches('.'), node, written);
+                }
+                return;
+            }
+            _ => "{}".to_owned(),
+        };
+        written.push(Given { flag: key.to_owned(), value, origin: Origin::File(key.to_owned()) });
+    }
+    let mut written = Vec::new();
+    ::yaml::documents(text).map_while(Result::ok).for_each(|document| collect("", &document, &mut written));
+    written
+}
+
 fn unknown(key: &str) -> Notice {
     Notice::Warning(format!("unknown key {} in the configuration file; it is ignored", key.escape_debug()))
 }
@@ -170,7 +196,7 @@ fn add_nested(
     for (key, value) in &entries(path.0, value, notices)? {
         let name = key.trim().to_ascii_lowercase();
         let (deeper, written) = (format!("{}.{name}", path.0), format!("{}.{key}", path.1));
-        if *value == Node::Null {
+        if *value == Node::Null && name != guards::CLIENT_CA {
             continue;
         }
         if let Some(inner) = nested_flags(&deeper) {
@@ -229,6 +255,7 @@ fn entries(what: &str, value: &Node, notices: &mut Vec<Notice>) -> Result<Vec<(S
 /// Adds the setting in the command line's notation.
 fn add(settings: &mut Vec<Given>, flag: &str, key: String, value: &Node) -> Result<(), ConfigError> {
     let text = match (KINDS[flag], value) {
+        (_, Node::Null) => String::new(),
         (Kind::Switch, Node::Bool(on)) => on.to_string(),
         // YAML 1.1, which etcd reads, has these as booleans; YAML 1.2 as text.
         (Kind::Switch, Node::Text(word)) => match word.to_ascii_lowercase().as_str() {
@@ -272,8 +299,7 @@ fn add(settings: &mut Vec<Given>, flag: &str, key: String, value: &Node) -> Resu
     // In a file, though not on the command line, etcd takes these for "the default".
     let is_unset = matches!(
         (flag, text.as_str()),
-        ("initial-cluster-state" | "log-outputs" | "cors" | "host-whitelist", "")
-            | ("self-signed-cert-validity", "0")
+        ("initial-cluster-state" | "log-outputs" | "host-whitelist", "") | ("self-signed-cert-validity", "0")
     );
     if !is_unset {
         settings.push(Given { flag: flag.to_owned(), value: text, origin: Origin::File(key) });
@@ -325,7 +351,7 @@ mod tests {
     #[test]
     fn keys_become_flags() {
         for (text, want, warned, why) in [
-            ("", "", 1, "an empty file is all defaults"),
+            ("", "", 0, "an empty file"),
             ("name: a\ndata-dir: /d\nname: b", "data-dir=/d name=b", 1, "the last of a repeated key"),
             ("name: a\nNAME: b", "name=a", 1, "lower case wins, as in etcd"),
             ("name: a\nname:", "", 1, "even if it is empty"),

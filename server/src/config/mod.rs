@@ -7,7 +7,7 @@
 //! first start), `resolver` (comparing URLs), `help`.
 //!
 //! A flag wins over its variable, a variable over the default. With a configuration file, flags and variables are
-//! ignored.
+//! ignored, and the file must have the restrictions among them.
 //!
 //! INVARIANTS
 //! * Loading reads at most one file, the configuration file, and creates nothing.
@@ -136,23 +136,43 @@ fn load_on(
     let ignored = |name| Notice::Warning(format!("flag is no longer supported - ignoring: --{name}"));
     let mut notices: Vec<Notice> = line.ignored.iter().map(ignored).collect();
     let variables = environment::pick(env);
-    let file = config_file(flags.program.config_file, &variables);
-    let given = match &file {
+    let path = config_file(&line.given, &variables);
+    let file = path.clone().filter(|path| !path.as_os_str().is_empty());
+    let mut written = environment::written(&variables);
+    written.extend(line.given.iter().cloned().chain(guards::swallowed(&line.given)));
+    let (ignored, given, remedy) = match &file {
         Some(path) => {
             notices.push(Notice::LoadedFile(path.clone()));
             // A variable that cannot be read is ignored like the others.
             let ignored = environment::settings(&variables, &line.given, &mut Vec::new()).unwrap_or_default();
-            guards::warn_of_ignored(&[ignored, line.given].concat(), &mut notices);
             let text = yaml::read(path).map_err(|source| ConfigError::File { path: path.clone(), source })?;
-            file::settings(&text, &mut notices)?
+            let given = file::settings(&text, &mut notices)?;
+            if given.iter().all(|one| one.value.is_empty()) {
+                return Err(ConfigError::invalid(format!(
+                    "the configuration file {} sets nothing",
+                    path.display()
+                )));
+            }
+            written.extend(file::written(&text));
+            let remedy = "put it in the configuration file, which replaces all flags and variables";
+            ([ignored, line.given].concat(), given, remedy)
         }
         None => {
             let mut given = environment::settings(&variables, &line.given, &mut notices)?;
             given.extend(line.given);
-            given
+            let chooses_dir =
+                |one: &given::Given| matches!(&*one.flag, "data-dir" | "name") && !one.value.is_empty();
+            if path.is_some() && !given.iter().any(chooses_dir) {
+                let message =
+                    "--config-file or ETCD_CONFIG_FILE is empty, and nothing else names the data directory";
+                return Err(ConfigError::invalid_with_hint(message, "give it a path, or remove it"));
+            }
+            (Vec::new(), given, "spell it correctly, set it once, and give the preceding flag a value")
         }
     };
     let flags = given::parse(&given)?;
+    guards::check_in_effect(&written, &given, remedy)?;
+    guards::check(&[&ignored[..], &given].concat(), &mut notices)?;
     let source = if file.is_some() { Source::File } else { Source::Words };
     let mut config = validate::validate(flags, &given, source, purpose, default_host, notices)?;
     if let Some(limit_bytes) = memory_limit_bytes {
@@ -161,12 +181,11 @@ fn load_on(
     Ok(Invocation::Serve(Box::new(config)))
 }
 
-/// The configuration file that the flag, or else the variable, names.
-fn config_file(flag: String, variables: &environment::Variables) -> Option<PathBuf> {
-    if !flag.is_empty() {
-        return Some(PathBuf::from(flag));
-    }
-    variables.get("ETCD_CONFIG_FILE").filter(|path| !path.is_empty()).map(PathBuf::from)
+/// The configuration file that the flag, or else the variable, names; an empty path if they name none but are set.
+fn config_file(line: &[given::Given], variables: &environment::Variables) -> Option<PathBuf> {
+    let flag = line.iter().rfind(|one| one.flag == "config-file").map(|one| PathBuf::from(&one.value));
+    let variable = variables.get("ETCD_CONFIG_FILE").map(PathBuf::from);
+    flag.clone().filter(|path| !path.as_os_str().is_empty()).or(variable).or(flag)
 }
 
 /// The commands of etcdctl that Keelson's binary lacks.

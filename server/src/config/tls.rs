@@ -2,7 +2,7 @@
 //! read here.
 //!
 //! The rules and messages follow etcd's, but two rules are stricter. A flag that restricts who may connect
-//! requires a CA file, whereas etcd would ignore the flag or accept any public CA. And a member with
+//! requires a listener with TLS and a CA file, whereas etcd would ignore the flag or accept any public CA. And a member with
 //! `--peer-cert-file` but no peer CA accepts only the hosts of other members (see `tls::members`), unless
 //! `--peer-insecure-accept-any` is set.
 
@@ -13,7 +13,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::flags::Flags;
 use super::given::{Given, broken_rule, setting_of};
-use super::guards;
+use super::guards::{self, CLIENT_CA};
 use super::notice::Notice;
 use crate::errors::ConfigError;
 use crate::tls::{AllowedNames, Audience, Certificate, PemFiles, Protocol, TlsSettings};
@@ -66,12 +66,13 @@ pub(super) fn for_clients(
     let authentication = ("client-cert-auth", security.client_cert_auth.0);
     warn_of_clear(clients.iter().copied(), has_certificate, authentication, notices);
     let restrictions =
-        ["trusted-ca-file", "client-crl-file", "client-cert-allowed-hostname", "client-cert-allowed-cn"];
+        [CLIENT_CA, "client-crl-file", "client-cert-allowed-hostname", "client-cert-allowed-cn"];
     warn_of_unenforced(clients.iter().copied(), restrictions, given, notices);
     let is_secure = |url: &&ListenUrl| url.encryption != Encryption::Off;
     let client = clients.iter().copied().find(is_secure);
     check_status(flags, given, status, (has_certificate, client.is_some()), notices)?;
     if client.is_none() && !metrics.iter().chain(status).any(|url| is_secure(&url)) {
+        reject_without_tls(&[&[authentication.0], &restrictions[..]].concat(), "listen-client-urls", given)?;
         return Ok(None);
     }
     if !has_certificate {
@@ -89,6 +90,15 @@ pub(super) fn for_clients(
                 "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
                     .to_owned(),
             ),
+        });
+    }
+    let is_decided = given.iter().any(|one| one.flag == authentication.0);
+    if client.is_some() && guards::is_blank(given, CLIENT_CA) && !is_decided {
+        return Err(ConfigError::Unsupported {
+            setting: setting_of(given, CLIENT_CA),
+            reason:
+                "it is empty, so no client would need a certificate; name the CA file, or remove the setting"
+                    .to_owned(),
         });
     }
     let port_flags = PortFlags {
@@ -169,6 +179,13 @@ pub(super) fn for_peers<'a>(
     warn_of_unenforced(listeners, restrictions, given, notices);
     let listener = listeners.iter().find(|url| url.encryption != Encryption::Off).map(ToString::to_string);
     let other = others.into_iter().find(|url| url.scheme().is_secure()).map(ToString::to_string);
+    if listener.is_none() {
+        // The CA and the revocation lists also apply to outgoing connections.
+        let is_dialed = other.is_some()
+            || flags.clustering.initial_advertise_peer_urls.0.iter().any(|url| url.scheme().is_secure());
+        let unenforced = &restrictions[if is_dialed { 2 } else { 0 }..];
+        reject_without_tls(&[&[authentication.0], unenforced].concat(), "listen-peer-urls", given)?;
+    }
     let secure = listener.or(other);
     if !has_files && !security.peer_auto_tls.0 {
         let Some(secure) = secure else { return Ok(None) };
@@ -178,14 +195,7 @@ pub(super) fn for_peers<'a>(
             format!("cannot listen on TLS for {secure}: KeyFile and CertFile are not presented"),
         ));
     }
-    match peer_settings(flags, given, listeners, data_dir, notices) {
-        // No URL uses TLS yet, so starting without it weakens no check.
-        Err(error @ ConfigError::Unsupported { .. }) if secure.is_none() => {
-            notices.push(Notice::Warning(format!("cannot connect to peers with https URLs: {error}")));
-            Ok(None)
-        }
-        settings => settings.map(Some),
-    }
+    peer_settings(flags, given, listeners, data_dir, notices).map(Some)
 }
 
 fn peer_settings(
@@ -235,6 +245,19 @@ fn peer_settings(
     };
     notices.push(Notice::Warning(warning.to_owned()));
     Ok(settings)
+}
+
+/// Rejects those of `restrictions` that are set, for a port whose listeners, in the flag `urls`, have no TLS.
+fn reject_without_tls(restrictions: &[&str], urls: &str, given: &[Given]) -> Result<(), ConfigError> {
+    match restrictions.iter().find(|flag| guards::is_restricted(given, flag)) {
+        Some(flag) => Err(ConfigError::Unsupported {
+            setting: setting_of(given, flag),
+            reason: format!(
+                "no URL in --{urls} uses TLS, so no certificate would be checked; add an https URL"
+            ),
+        }),
+        None => Ok(()),
+    }
 }
 
 /// Warns of plaintext listeners when certificates are configured or required.

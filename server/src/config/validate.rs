@@ -49,10 +49,8 @@ pub(super) fn validate(
     let discovery = discovery::discovery(&flags.clustering, given)?;
     tls::protocol(&flags, given)?;
     support::warn(given, &mut notices);
-    guards::check(given, &mut notices)?;
     for (flag, effect) in [
         ("host-whitelist", "all HTTP requests without TLS are rejected, as by etcd"),
-        ("cors", "no origin is allowed"),
         ("auth-token", "simple tokens are used, whereas etcd would reject all password logins"),
     ] {
         guards::warn_if_blank(given, flag, effect, &mut notices);

@@ -1,9 +1,11 @@
-//! The `Host` allow-list and CORS for the HTTP endpoints of a client port.
+//! Keeps web pages away from the ports: the origin check, the `Host` allow-list, and the CORS headers.
 //!
-//! Both protect against attacks through browsers: the allow-list against DNS rebinding, and CORS against
-//! scripts of other origins. With TLS the allow-list is not needed, since the certificate proves the host
-//! name.
+//! CORS headers alone protect nothing here. A browser sends a plain POST or a WebSocket handshake without a
+//! preflight, and after DNS rebinding it takes a page to have the member's origin. So [`Browsers`] rejects the
+//! request itself, and makes no exception for an origin that equals the `Host`. With TLS there is no rebinding,
+//! since the certificate proves the host name.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
@@ -12,7 +14,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
 use super::error;
-use crate::config::Allowed;
+use crate::config::{Allowed, Url};
 use crate::tls::Session;
 
 /// The allow-lists for hosts and origins.
@@ -20,8 +22,73 @@ use crate::tls::Session;
 pub struct Access {
     /// Names that requests may be addressed to.
     pub hosts: Allowed,
-    /// Origins of web pages whose scripts may read responses.
+    /// Origins of the web pages whose requests are served.
     pub origins: Allowed,
+}
+
+/// Decides which requests of browsers are served.
+#[derive(Debug)]
+pub(crate) struct Browsers {
+    origins: Allowed,
+    /// The host names that the operator gave, which no other site can rebind.
+    hosts: Vec<String>,
+}
+
+impl Browsers {
+    /// Trusts `localhost` and the hosts of `client_urls` and of `access`. A host allow-list of `*`, which is
+    /// the default, adds no name.
+    pub(crate) fn new(access: &Access, client_urls: &[String]) -> Browsers {
+        let mut hosts = vec!["localhost".to_owned()];
+        hosts.extend(client_urls.iter().filter_map(|url| Some(url.parse::<Url>().ok()?.host().to_owned())));
+        if let Allowed::Only(listed) = &access.hosts {
+            hosts.extend_from_slice(listed);
+        }
+        Browsers { origins: access.origins.clone(), hosts }
+    }
+
+    /// The error response if `request`, gRPC or HTTP, is from a web page whose origin is not allowed.
+    pub(crate) fn reject<B>(&self, request: &Request<B>, is_secure: bool) -> Option<Response> {
+        let origin = match request.headers().get(header::ORIGIN) {
+            Some(origin) => String::from_utf8_lossy(origin.as_bytes()).into_owned(),
+            // A browser omits the header only from a GET or HEAD. A page can read the response to that only if
+            // it has the origin of the URL.
+            None if !is_secure && has_browser_agent(request) && !self.is_trusted_host(host(request)) => {
+                format!("http://{}", authority(request))
+            }
+            None => return None,
+        };
+        if self.origins.contains(&origin) || is_websocket_library(request, &origin) {
+            return None;
+        }
+        let origin: String = origin.chars().take(LOGGED_ORIGIN_CHARS_MAX).collect();
+        tracing::warn!(origin, "rejected a browser's request; to allow its origin, add it to --cors");
+        Some(error(StatusCode::FORBIDDEN, "origin not allowed; add it to --cors"))
+    }
+
+    /// Whether `host` is an IP address, or a name that the operator gave.
+    pub(super) fn is_trusted_host(&self, host: &str) -> bool {
+        host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+            || self.hosts.iter().any(|name| name.eq_ignore_ascii_case(host))
+    }
+}
+
+/// Whether the `User-Agent` names a browser engine. Scripts such as PowerShell's start with `Mozilla/` too.
+fn has_browser_agent<B>(request: &Request<B>) -> bool {
+    let agent = request.headers().get(header::USER_AGENT).map(HeaderValue::as_bytes);
+    // All engines have "Gecko/" or "like Gecko".
+    agent.and_then(|it| it.strip_prefix(b"Mozilla/")).is_some_and(|it| it.windows(5).any(|it| it == b"Gecko"))
+}
+
+/// Whether `request` is the WebSocket handshake of a library, some of which send the server's URL or
+/// `localhost` as the origin. A browser's handshake has its `User-Agent` and `Pragma: no-cache`. A page can
+/// neither remove those, nor put a `Sec-` header in another request.
+fn is_websocket_library<B>(request: &Request<B>, origin: &str) -> bool {
+    let headers = request.headers();
+    let named = origin.split_once("://").map_or(origin, |(_, authority)| authority).trim_end_matches('/');
+    headers.contains_key(header::SEC_WEBSOCKET_VERSION)
+        && !has_browser_agent(request)
+        && !headers.contains_key(header::PRAGMA)
+        && [host(request), "localhost"].iter().any(|host| host.eq_ignore_ascii_case(without_port(named)))
 }
 
 /// Middleware that enforces the host allow-list and adds the CORS headers.
@@ -59,15 +126,19 @@ impl Access {
 }
 
 /// The host name that a request is addressed to; empty if it has none.
-pub(super) fn host(request: &Request) -> &str {
-    // HTTP/2 has it in the URI.
-    let host = match request.uri().authority() {
-        Some(authority) => Some(authority.as_str()),
-        None => request.headers().get(header::HOST).and_then(|host| host.to_str().ok()),
-    };
-    host.map(without_port).unwrap_or_default()
+pub(super) fn host<B>(request: &Request<B>) -> &str {
+    without_port(authority(request))
 }
 
+fn authority<B>(request: &Request<B>) -> &str {
+    // HTTP/2 has it in the URI.
+    match request.uri().authority() {
+        Some(authority) => authority.as_str(),
+        None => request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default(),
+    }
+}
+
+const LOGGED_ORIGIN_CHARS_MAX: usize = 300;
 const METHODS: HeaderValue = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
 const HEADERS: HeaderValue = HeaderValue::from_static("accept, content-type, authorization");
 
@@ -98,6 +169,24 @@ fn rebinding(host: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_addresses_and_configured_names_are_trusted_hosts() {
+        let urls = ["http://m1.example:2379".to_owned()];
+        let listed = Allowed::Only(vec!["status.example".to_owned()]);
+        for (whitelist, host, want, why) in [
+            (&Allowed::All, "10.0.0.7", true, "an address cannot be rebound"),
+            (&Allowed::All, "[::1]", true, "IPv6 without a port"),
+            (&Allowed::All, "localhost", true, "a forwarded port"),
+            (&Allowed::All, "M1.example", true, "advertised"),
+            (&Allowed::All, "status.example", false, "the default adds no name"),
+            (&listed, "status.example", true, "listed"),
+            (&listed, "127.0.0.1.example", false, "only starts like an address"),
+        ] {
+            let access = Access { hosts: whitelist.clone(), origins: Allowed::All };
+            assert_eq!(Browsers::new(&access, &urls).is_trusted_host(host), want, "{host}: {why}");
+        }
+    }
 
     #[test]
     fn hosts_are_split_as_go_splits_them() {

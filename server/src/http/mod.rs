@@ -35,6 +35,7 @@ use crate::gateway;
 use crate::metrics::Metrics;
 use crate::protocol::members;
 pub use access::Access;
+pub(crate) use access::Browsers;
 
 /// The state that the HTTP handlers read.
 #[derive(Debug, Clone)]

@@ -143,7 +143,7 @@ async fn serve(
             checked = first_start::check_alone(&settings, member.store());
         }
         if !status_urls.is_empty() {
-            member = member.with_status_page(&settings);
+            member = member.with_status_page();
         }
         let serving = serve_all(member, &settings, threads, (listeners, probes), progress);
         async { checked.map(|()| serving)?.await }

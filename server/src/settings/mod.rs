@@ -138,7 +138,7 @@ pub struct ListenSettings {
     pub tls: Option<Arc<Tls>>,
     /// TLS for peer connections.
     pub peer_tls: Option<Arc<Tls>>,
-    /// The host and origin allow-lists for HTTP requests at `client` and `client_http`.
+    /// The allow-lists of hosts, for HTTP requests at `client` and `client_http`, and of browsers' origins.
     pub access: Access,
     /// Whether the JSON gateway is served.
     pub has_gateway: bool,

@@ -51,7 +51,7 @@ fn only_known_hosts_and_origins_are_answered() {
         };
         for (method, host, origin, status, allowed, why) in [
             ("GET", "good:2379", "http://here", 200, Some("http://here"), "both known"),
-            ("GET", "good", "http://there", 200, None, "a page elsewhere may not read it"),
+            ("GET", "good", "http://there", 403, None, "a page elsewhere"),
             ("GET", "bad:2379", "http://here", 421, None, "a name that was pointed here"),
             ("OPTIONS", "good", "http://here", 200, Some("http://here"), "a browser asks first"),
         ] {
@@ -60,12 +60,12 @@ fn only_known_hosts_and_origins_are_answered() {
                 got.headers.get("access-control-allow-origin").map(|origin| origin.to_str().expect("text"));
             assert_eq!((got.status, origin), (status, allowed), "{method} {host} {origin:?}: {why}");
         }
-        let refused = ask("GET", "bad:1", "").await.text;
+        let refused = ask("GET", "bad:1", "http://here").await.text;
         assert!(refused.contains(r#"etcd --host-whitelist "bad""#), "{refused}");
         assert_eq!(
             crate::common::page(running.metrics, "GET", "/health").await.status,
             200,
-            "metrics have no such guard"
+            "metrics have no host allow-list"
         );
     });
 }

@@ -56,7 +56,7 @@ pub fn settings(data_dir: &Path) -> Settings {
             peer: any(),
             tls: None,
             peer_tls: None,
-            access: Access { hosts: Allowed::All, origins: Allowed::All },
+            access: Access { hosts: Allowed::All, origins: Allowed::Only(Vec::new()) },
             has_gateway: true,
             has_profiles: false,
             reuse_port: false,

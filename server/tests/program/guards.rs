@@ -159,15 +159,11 @@ impl Row<'_> {
         if matches!(self.probe, "host" | "origin") {
             for name in ["a", "b"] {
                 let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
-                let page = page_with(
-                    stream,
-                    "GET",
-                    "/version",
-                    &[("host", name), ("origin", &format!("http://{name}:1"))],
-                )
-                .await;
-                let is_allowed =
-                    page.status == 200 && page.headers.contains_key("access-control-allow-origin");
+                let (origin, is_page) = (format!("http://{name}:1"), self.probe == "origin");
+                let headers = [("host", name), ("origin", &origin)];
+                let page = page_with(stream, "GET", "/version", &headers[..=usize::from(is_page)]).await;
+                let is_allowed = page.status == 200
+                    && (!is_page || page.headers.contains_key("access-control-allow-origin"));
                 admitted.extend(is_allowed.then_some(name));
             }
         } else {

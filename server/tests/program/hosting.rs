@@ -14,7 +14,7 @@ use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::surroundings::deny_here;
-use crate::common::{Connection, soon};
+use crate::common::{Connection, page_with, soon};
 
 /// A request as `nc` sends it.
 fn probe(port: u16, path: &str) -> String {
@@ -48,11 +48,65 @@ async fn writes_need_neither_statfs_nor_sync_file_range() {
     drop(running);
 }
 
+#[tokio::test]
+async fn without_cors_no_web_page_is_served() {
+    const BROWSER: (&str, &str) =
+        ("user-agent", "Mozilla/5.0 (X11; Linux x86_64) Gecko/20100101 Firefox/140.0");
+    const REBOUND: (&str, &str) = ("host", "site.example:1");
+    const PAGE: (&str, &str) = ("origin", "http://site.example:1");
+    const LOCAL: (&str, &str) = ("host", "127.0.0.1:1");
+    const RANGE: &str = "POST /v3/kv/range";
+    const SOCKET: &str = "GET /v3/watch";
+    let (dir, client, peer, metrics) = (tempfile::tempdir().unwrap(), port(), port(), port());
+    let mut command = keelson(&member(dir.path(), client, peer));
+    let _running = Running::ready(command.arg(format!("--listen-metrics-urls=http://127.0.0.1:{metrics}")));
+    let grpc = ("content-type", "application/grpc");
+    for (port, request, headers, want, why) in [
+        (client, RANGE, &[LOCAL, PAGE][..], 403, "another site"),
+        (client, RANGE, &[LOCAL, ("origin", "null")], 403, "a sandboxed frame"),
+        (client, RANGE, &[REBOUND, PAGE], 403, "DNS rebinding"),
+        (client, "POST /etcdserverpb.KV/Range", &[REBOUND, PAGE, grpc], 403, "gRPC after rebinding"),
+        (client, "OPTIONS /v3/kv/range", &[LOCAL, PAGE], 403, "a preflight"),
+        (peer, "POST /keelson/join", &[LOCAL, PAGE], 403, "the peer port"),
+        (metrics, "GET /metrics", &[REBOUND, BROWSER], 403, "a GET after rebinding"),
+        (client, SOCKET, &[LOCAL, PAGE], 403, "a WebSocket of another site"),
+        (client, SOCKET, &[REBOUND, PAGE, BROWSER], 403, "a WebSocket after rebinding"),
+        (client, SOCKET, &[REBOUND, PAGE, ("pragma", "no-cache")], 403, "a browser with another user agent"),
+        (client, SOCKET, &[REBOUND, PAGE], 101, "a library that derives the origin from the URL"),
+        (
+            client,
+            SOCKET,
+            &[REBOUND, ("origin", "http://localhost/")],
+            101,
+            "a library that requires an origin",
+        ),
+        (client, SOCKET, &[REBOUND, ("pragma", "no-cache")], 101, "a library without an origin"),
+        (client, "POST /v3/cluster/member/list", &[REBOUND, ("sec-fetch-mode", "cors")], 200, "Node.js"),
+        (client, "GET /version", &[REBOUND, ("user-agent", "Mozilla/5.0 PowerShell/7.4")], 200, "PowerShell"),
+        (client, "GET /version", &[LOCAL, BROWSER], 200, "the address bar"),
+    ] {
+        let mut headers = headers.to_vec();
+        if request == SOCKET {
+            headers.extend([
+                ("connection", "upgrade"),
+                ("upgrade", "websocket"),
+                ("sec-websocket-version", "13"),
+                ("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ=="),
+            ]);
+        }
+        let (method, path) = request.split_once(' ').unwrap();
+        let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        let page = page_with(stream, method, path, &headers).await;
+        assert_eq!(page.status, want, "{why}: {page:?}");
+        assert!(!page.headers.contains_key("access-control-allow-origin"), "{why}");
+    }
+}
+
 #[test]
-fn probes_are_served_after_signals_that_etcd_ignores() {
+fn probes_are_served_after_ignored_signals() {
     let (dir, client, peer) = (tempfile::tempdir().unwrap(), port(), port());
     let (running, _) = Running::ready(&mut keelson(&member(dir.path(), client, peer)));
-    for signal in ["USR1", "USR2", "ALRM", "XCPU"] {
+    for signal in ["HUP", "USR1", "USR2", "ALRM", "XCPU"] {
         running.signal(signal);
     }
     for (port, path, want) in [

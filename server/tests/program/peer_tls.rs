@@ -115,7 +115,11 @@ fn a_running_cluster_moves_to_https_one_member_at_a_time() {
     let ours = Authority::new("ours");
     std::fs::write(hosts.root().join("ca.crt"), &ours.pem).expect("written");
     let flags = peer_files(&hosts, "member", &ours.issue("member", "127.0.0.1", |_| {}));
-    hosts.start_together(&[0, 1, 2], 3, &flags);
+    for n in 0..3 {
+        let address = hosts.peer_address(n);
+        hosts.spawn(n, 3, &format!("{flags} --listen-peer-urls=http://{address},https://{address}"));
+    }
+    hosts.until_serving(&[0, 1, 2]);
     hosts.peer_scheme = "https";
     for (n, value) in ["one", "two", "three"].into_iter().enumerate() {
         run(async {

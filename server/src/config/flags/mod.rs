@@ -86,7 +86,7 @@ pub(crate) struct Flags {
 #[command(next_help_heading = "Program")]
 pub(crate) struct ProgramFlags {
     /// Path to a YAML or JSON configuration file. Keys are flag names; a duration without a unit is in nanoseconds. If set, all
-    /// other flags and environment variables are ignored.
+    /// other flags and environment variables are ignored, and a security restriction among them must be in the file too.
     #[arg(long, default_value = "")]
     pub(crate) config_file: String,
     /// Print the version and exit.

@@ -80,8 +80,9 @@ pub(crate) struct SecurityFlags {
     /// Maximum TLS version: TLS1.2 or TLS1.3.
     #[arg(long, default_value = "")]
     pub(crate) tls_max_version: String,
-    /// Comma-separated origins allowed for cross-origin (CORS) requests. '*' allows all, and an empty flag none.
-    #[arg(long, default_value = "*")]
+    /// Comma-separated origins of the web pages whose requests are served, such as https://ui.example.com. '*' allows all.
+    /// Clients other than browsers need no entry.
+    #[arg(long, default_value = "")]
     pub(crate) cors: Origins,
     /// Comma-separated host names allowed in the Host header of HTTP requests. '*' allows all, and an empty flag none.
     #[arg(long, default_value = "*")]

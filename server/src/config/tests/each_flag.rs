@@ -22,7 +22,8 @@ fn etcds() -> impl Iterator<Item = (&'static str, &'static str, String)> {
 }
 
 /// Defaults that differ from what etcd's flags say, with the reason.
-const OTHER_DEFAULTS: [(&str, &str, &str); 3] = [
+const OTHER_DEFAULTS: [(&str, &str, &str); 4] = [
+    ("cors", "", "with etcd's, any web page can read and write all keys"),
     ("compaction-batch-limit", "1000", "etcd's 0 means this"),
     ("compaction-sleep-interval", "10ms", "etcd's 0 means this"),
     ("watch-progress-notify-interval", "10m", "etcd's 0 means this"),
@@ -114,6 +115,21 @@ fn company(flag: &str) -> &'static [(&'static str, &'static str)] {
         "discovery-token" => &[("discovery-endpoints", "e"), ("initial-cluster", "")],
         "discovery-endpoints" => &[("discovery-token", "t"), ("initial-cluster", "")],
         "peer-cert-file" => &[("peer-key-file", "k")],
+        "client-cert-auth" | "trusted-ca-file" | "client-crl-file" | "client-cert-allowed-hostname" => {
+            &[("listen-metrics-urls", "https://127.0.0.1:1"), ("auto-tls", "true"), ("trusted-ca-file", "x")]
+        }
+        "peer-client-cert-auth"
+        | "peer-trusted-ca-file"
+        | "peer-crl-file"
+        | "peer-cert-allowed-cn"
+        | "peer-cert-allowed-hostname" => &[
+            ("listen-peer-urls", "https://127.0.0.1:1"),
+            ("peer-cert-file", "c"),
+            ("peer-key-file", "k"),
+            ("peer-trusted-ca-file", "x"),
+        ],
+        // A file with only an obsolete key sets nothing.
+        "v2-deprecation" => &[("name", "n")],
         "peer-key-file" => &[("peer-cert-file", "c")],
         "enable-log-rotation" => &[("log-outputs", "/l")],
         _ => &[],

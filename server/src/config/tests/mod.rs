@@ -90,7 +90,7 @@ fn defaults_are_etcds() {
     assert_eq!((config.bcrypt_cost, config.auth_token_ttl), (10, Duration::from_secs(300)));
     assert_eq!(config.metrics, MetricsDetail::Basic);
     assert!(config.enable_grpc_gateway && config.strict_reconfig_check);
-    assert_eq!((config.cors, config.host_whitelist), (Allowed::All, Allowed::All));
+    assert_eq!((config.cors, config.host_whitelist), (Allowed::Only(Vec::new()), Allowed::All));
     assert_eq!(config.log.level, Level::Info);
     assert_eq!(config.log.format, Format::Json);
     assert_eq!(config.log.outputs, [Output::Stderr]);

@@ -110,3 +110,72 @@ fn files_are_validated_as_flags_are() {
         "client-transport-security:\n  cert-file: ''\n  client-cert-auth: false\npeer-transport-security:\n";
     from_file(harmless).expect("maps that set nothing");
 }
+
+#[test]
+fn a_file_that_sets_nothing_is_rejected() {
+    for text in
+        ["", " \n\n", "# name: a\n", "---\n", "{}", "name:\ndata-dir: ''\n", "error: no such template"]
+    {
+        let error = from_file(text).expect_err(text);
+        assert!(error.to_string().contains("sets nothing"), "{text:?}: {error}");
+    }
+    for (args, env) in [("--config-file=", &[][..]), ("", &[("ETCD_CONFIG_FILE", "")])] {
+        let error = try_config(args, env).expect_err("an empty path");
+        assert!(error.to_string().contains("ETCD_CONFIG_FILE is empty"), "{error}");
+        try_config(&format!("{args} --data-dir=/d"), env).expect("an optional file");
+    }
+}
+
+#[test]
+fn a_restriction_without_effect_is_rejected_by_name() {
+    const TLS: &str =
+        "listen-client-urls: https://127.0.0.1:1\nclient-transport-security:\n  auto-tls: true\n";
+    const CA: &str = "  trusted-ca-file: /ca\n";
+    for (more, args, variable, culprit) in [
+        ("", "--client-cert-auth", "", Some("--client-cert-auth")),
+        ("  client-cert-auth: false", "--client-cert-auth", "", Some("--client-cert-auth")),
+        ("", "", "ETCD_TRUSTED_CA_FILE", Some("ETCD_TRUSTED_CA_FILE")),
+        ("", "", "KEELSON_TRUSTED_CA_FILE", Some("KEELSON_TRUSTED_CA_FILE")),
+        (CA, "--peer-trusted-ca-file=/ca", "", Some("--peer-trusted-ca-file")),
+        (CA, "--tls-min-version=TLS1.3", "", Some("--tls-min-version")),
+        (
+            "value-compression-exclude: [/a/]",
+            "--value-compression-exclude=/b/",
+            "",
+            Some("--value-compression"),
+        ),
+        ("  client_cert_auth: yes", "", "", Some("client-transport-security.client_cert_auth")),
+        ("  trusted-ac-file: /ca", "", "", Some("client-transport-security.trusted-ac-file")),
+        ("  ca-file: /ca", "", "", Some("client-transport-security.ca-file")),
+        ("tls: {allowedCN: [a]}", "", "", Some("tls.allowedCN")),
+        ("peer_transport_security: {client-cert-auth: true}", "", "", Some("peer_transport_security.")),
+        (
+            "  trusted-ca-file: /ca\nclient-transport-security: {auto-tls: true}",
+            "",
+            "",
+            Some("client-transport"),
+        ),
+        ("---\ntrusted-ca-file: /ca", "", "", Some("trusted-ca-file")),
+        ("  trusted-ca-file:", "", "", Some("client-transport-security.trusted-ca-file")),
+        // The file has the restriction, or none is requested.
+        (CA, "--client-cert-auth --trusted-ca-file=/ca", "ETCD_TRUSTED_CA_FILE", None),
+        ("  trusted-ca-file: /ca\n  ca-file: /ca", "", "", None),
+        ("  trusted-ca-file:\n  client-cert-auth: false", "", "", None),
+        ("  client_cert_auth: false\n  client_cert_file: /c", "", "", None),
+        ("", "--client-cert-auth=false --host-whitelist=* --tls-min-version=TLS1.2", "ETCD_CA_FILE", None),
+    ] {
+        let mut file = tempfile::NamedTempFile::new().expect("a temporary file");
+        write!(file, "{TLS}{more}").expect("it is writable");
+        let loaded =
+            try_config(&format!("--config-file={} {args}", file.path().display()), &[(variable, "/ca")]);
+        let setting = loaded.err().map(|error| match error {
+            ConfigError::Unsupported { setting, .. } => setting,
+            other => panic!("{more} {args}: {other}"),
+        });
+        let is_named = setting.as_deref().zip(culprit).map(|(setting, culprit)| setting.starts_with(culprit));
+        assert!(
+            is_named.unwrap_or(setting.is_none() && culprit.is_none()),
+            "{more} {args} {variable}: {setting:?}"
+        );
+    }
+}

@@ -17,14 +17,13 @@ fn pem(certificate: &str, key: &str) -> PemFiles {
 fn a_listener_that_speaks_it_needs_a_certificate() {
     assert!(config("").client_tls.is_none());
 
-    let plain = config(&format!("{FILES} --client-cert-auth"));
+    let plain = config(FILES);
     assert!(plain.client_tls.is_none(), "the URLs decide");
     assert!(
         told(&plain.notices, "ignoring key and cert files: http://localhost:2379"),
         "{:?}",
         plain.notices
     );
-    assert!(told(&plain.notices, "ignoring client cert auth"), "{:?}", plain.notices);
 
     let secure =
         config(&format!("{SECURE} {FILES} --client-cert-auth --trusted-ca-file=/ca --client-crl-file=/r"));
@@ -44,6 +43,59 @@ fn a_listener_that_speaks_it_needs_a_certificate() {
     let wanted =
         Certificate::Own { dir: "/d/fixtures/client".into(), hosts: vec!["127.0.0.1".into()], years: 2 };
     assert_eq!(own.client_tls.expect("asked for").certificate, wanted);
+}
+
+#[test]
+fn a_restriction_needs_a_listener_with_tls() {
+    for flag in [
+        "--client-cert-auth",
+        "--trusted-ca-file=/ca",
+        "--client-crl-file=/r",
+        "--client-cert-allowed-cn=a",
+        "--client-cert-allowed-hostname=a",
+        "--peer-client-cert-auth",
+        "--peer-trusted-ca-file=/ca",
+        "--peer-crl-file=/r",
+        "--peer-cert-allowed-cn=a",
+        "--peer-cert-allowed-hostname=a",
+    ] {
+        let error = try_config(&format!("{FILES} --peer-auto-tls {flag}"), &[]).expect_err(flag).to_string();
+        let name = flag.split('=').next().expect("a name");
+        assert!(error.contains(&format!("{name}: no URL in --listen-")), "{flag}: {error}");
+    }
+    let both = "https://127.0.0.1:1,http://127.0.0.1:2";
+    for args in [
+        format!("{SECURE} --listen-client-urls={both} {FILES} --trusted-ca-file=/ca --client-cert-auth"),
+        format!("--listen-peer-urls={both} {PEER_FILES} --peer-client-cert-auth"),
+        format!("{SECURE} {FILES} --client-cert-allowed-hostname="),
+        format!("--initial-advertise-peer-urls=https://proxy:1 {PEER_FILES}"),
+        "--client-cert-auth=false --peer-client-cert-auth=false --trusted-ca-file= --peer-trusted-ca-file="
+            .to_owned(),
+    ] {
+        config(&args);
+    }
+}
+
+/// The TLS settings that kubeadm, kamaji-etcd and the chart pass as flags, and kOps and Kubespray as variables.
+#[test]
+fn the_tls_settings_of_managers_are_accepted() {
+    let args = format!(
+        "{SECURE} {FILES} --client-cert-auth=true --trusted-ca-file=/ca {SECURE_PEER} {PEER_FILES} \
+         --peer-client-cert-auth=true --listen-metrics-urls=http://127.0.0.1:3"
+    );
+    config(&args);
+    config(&format!("{args} --client-cert-auth=false"));
+    let variable = |flag: &str| format!("ETCD{}", flag[1..].to_ascii_uppercase().replace('-', "_"));
+    let pairs = args.split_whitespace().filter_map(|flag| flag.split_once('='));
+    let variables: Vec<_> = pairs.map(|(flag, value)| (variable(flag), value)).collect();
+    let mut variables: Vec<_> = variables.iter().map(|(name, value)| (name.as_str(), *value)).collect();
+    variables.extend([
+        ("ETCD_ENABLE_V2", "false"),
+        ("ETCD_PROXY", "off"),
+        ("ETCD_PEER_CA_FILE", "/ca"),
+        ("ETCD_PORT", "tcp://10.0.0.1:2379"),
+    ]);
+    try_config("", &variables).expect("accepted");
 }
 
 #[test]
@@ -86,6 +138,7 @@ fn what_does_not_fit_together_is_refused() {
             "--auto-tls --trusted-ca-file=/ca --client-cert-allowed-hostname=a --client-cert-allowed-cn=a",
             "mutually exclusive",
         ),
+        ("--auto-tls --trusted-ca-file=", "--trusted-ca-file: it is empty"),
         ("--auto-tls --self-signed-cert-validity=0", "must be from 1 to 1000 years"),
     ] {
         let error = load_with(&words(&format!("{SECURE} {args}")), &[]).expect_err(args);
@@ -97,7 +150,10 @@ fn what_does_not_fit_together_is_refused() {
 #[test]
 fn members_have_certificates_for_each_other() {
     assert!(config("").peer_tls.is_none());
-    assert!(config(PEER_FILES).peer_tls.is_some(), "a peer's URL may change to https");
+    assert!(
+        config("--peer-cert-file=/c --peer-key-file=/k").peer_tls.is_some(),
+        "a peer's URL may change to https"
+    );
     let tls = |args: &str| config(args).peer_tls.expect("asked for");
     let same = tls(&format!("{SECURE_PEER} {PEER_FILES} --peer-crl-file=/r --peer-cert-allowed-cn=a,b"));
     assert_eq!((same.certificate, same.shown_to_servers), (Certificate::Files(pem("/c", "/k")), None));
@@ -158,7 +214,6 @@ fn a_member_without_a_peer_ca_starts_with_a_warning() {
             Some(AllowedNames::All),
             "is ignored",
         ),
-        (format!("{files} --peer-client-cert-auth"), None, "cannot connect to peers with https URLs"),
     ] {
         let config = config(&args);
         assert!(told(&config.notices, warning), "{args}: {:?}", config.notices);

@@ -5,8 +5,6 @@
 //! cookies, and without TLS a request must be addressed to a name that the operator gave, which rules out DNS
 //! rebinding.
 
-use std::net::IpAddr;
-
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
@@ -19,7 +17,6 @@ use serde_json::{Value, json};
 use super::{Context, Failure};
 use crate::auth::audit::{self, RemoteAddress};
 use crate::auth::{Credentials, LoginError};
-use crate::config::{Allowed, Url};
 use crate::http::access::host;
 use crate::tls::Session;
 
@@ -36,31 +33,10 @@ const HEADERS: [(HeaderName, &str); 4] = [
     (header::CACHE_CONTROL, "no-store"),
 ];
 
-/// The host names that the status page accepts without TLS. IP addresses are always accepted.
-pub(super) struct Hosts(Vec<String>);
-
-impl Hosts {
-    /// Allows `localhost` and the hosts of `client_urls` and `whitelist`. A `whitelist` of `*`, which is the
-    /// default, adds no name.
-    pub(super) fn new(whitelist: &Allowed, client_urls: &[String]) -> Hosts {
-        let mut names = vec!["localhost".to_owned()];
-        names.extend(client_urls.iter().filter_map(|url| Some(url.parse::<Url>().ok()?.host().to_owned())));
-        if let Allowed::Only(listed) = whitelist {
-            names.extend_from_slice(listed);
-        }
-        Hosts(names)
-    }
-
-    fn contains(&self, host: &str) -> bool {
-        host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-            || self.0.iter().any(|name| name.eq_ignore_ascii_case(host))
-    }
-}
-
 /// Checks the host name, and adds [`HEADERS`].
 pub(super) async fn confine(State(context): State<Context>, request: Request, next: Next) -> Response {
     let is_secure = request.extensions().get::<Session>().is_some();
-    let mut response = if is_secure || context.page.hosts.contains(host(&request)) {
+    let mut response = if is_secure || context.page.browsers.is_trusted_host(host(&request)) {
         next.run(request).await
     } else {
         let cause =
@@ -110,27 +86,5 @@ pub(super) async fn log_in(
         Ok(token) => Ok(Json(json!({ "token": token.answer }))),
         Err(LoginError::Store(error)) => Err(error.into()),
         Err(LoginError::Refused(refusal)) => Err(Failure::bad_request(refusal.to_string())),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_addresses_and_configured_names_are_hosts() {
-        let urls = ["http://m1.example:2379".to_owned()];
-        let listed = Allowed::Only(vec!["status.example".to_owned()]);
-        for (whitelist, host, want, why) in [
-            (&Allowed::All, "10.0.0.7", true, "an address cannot be rebound"),
-            (&Allowed::All, "[::1]", true, "IPv6 without a port"),
-            (&Allowed::All, "localhost", true, "a forwarded port"),
-            (&Allowed::All, "M1.example", true, "advertised"),
-            (&Allowed::All, "status.example", false, "the default adds no name"),
-            (&listed, "status.example", true, "listed"),
-            (&listed, "127.0.0.1.example", false, "only starts like an address"),
-        ] {
-            assert_eq!(Hosts::new(whitelist, &urls).contains(host), want, "{host}: {why}");
-        }
     }
 }

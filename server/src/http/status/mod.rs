@@ -34,13 +34,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tonic::Code;
 
+use super::Browsers;
 use crate::auth::Logins;
-use crate::config::Allowed;
 use crate::metrics::Metrics;
 use crate::protocol::space::readable;
 use crate::util::flag::Flag;
 use crate::util::task::spawn;
-use access::Hosts;
 use samples::Samples;
 use space::SpaceCache;
 
@@ -64,7 +63,7 @@ const FILES: [(&str, &str, &str); 7] = [
 
 /// The state of the status page that all shards share.
 pub(crate) struct StatusPage {
-    hosts: Hosts,
+    browsers: Arc<Browsers>,
     samples: Samples,
     space: SpaceCache,
 }
@@ -80,15 +79,15 @@ struct Context {
 
 impl StatusPage {
     /// Creates the status page, and samples metrics for it until `stopping` is raised. Without TLS, it
-    /// accepts the host names in `whitelist` and `client_urls`.
+    /// accepts the host names that `browsers` trusts.
     pub(crate) fn start(
         store: Store,
         metrics: Arc<Metrics>,
-        (whitelist, client_urls): (&Allowed, &[String]),
+        browsers: Arc<Browsers>,
         mut stopping: Flag,
     ) -> Arc<StatusPage> {
-        let hosts = Hosts::new(whitelist, client_urls);
-        let page = Arc::new(StatusPage { hosts, samples: Samples::default(), space: SpaceCache::default() });
+        let page =
+            Arc::new(StatusPage { browsers, samples: Samples::default(), space: SpaceCache::default() });
         let sampled = Arc::clone(&page);
         spawn(async move {
             tokio::select! {

@@ -82,6 +82,7 @@ pub struct Member {
     executor: Executor,
     connections: Connections,
     access: Arc<Access>,
+    browsers: Arc<http::Browsers>,
     pages: Pages,
     /// Additional HTTP routes for the peer port, set by `with_peer_routes`.
     peer_routes: axum::Router,
@@ -139,6 +140,7 @@ impl Member {
             executor: Executor::default(),
             connections: Connections::new(&settings.listen, Executor::default()).of_store(store.clone()),
             access: Arc::new(settings.listen.access.clone()),
+            browsers: Arc::new(http::Browsers::new(&settings.listen.access, &settings.client_urls)),
             pages: Pages {
                 has_gateway: settings.listen.has_gateway,
                 has_profiles: settings.listen.has_profiles,
@@ -160,9 +162,10 @@ impl Member {
     }
 
     /// Adds a status page, and starts sampling for it.
-    pub(super) fn with_status_page(self, settings: &Settings) -> Member {
-        let hosts = (&settings.listen.access.hosts, settings.client_urls.as_slice());
-        let page = StatusPage::start(self.store.clone(), Arc::clone(&self.metrics), hosts, self.stopping());
+    pub(super) fn with_status_page(self) -> Member {
+        let browsers = Arc::clone(&self.browsers);
+        let page =
+            StatusPage::start(self.store.clone(), Arc::clone(&self.metrics), browsers, self.stopping());
         Member { status_page: Some(page), ..self }
     }
 
@@ -293,6 +296,7 @@ impl Member {
             health: HealthServer::new(HealthService::from_health_reporter(self.health.clone()))
                 .accept_compressed(CompressionEncoding::Gzip)
                 .send_compressed(CompressionEncoding::Gzip),
+            browsers: Arc::clone(&self.browsers),
             client: http::client_router(view.clone(), Arc::clone(&self.access), self.pages),
             metrics: http::metrics_router(view.clone()),
             status: status.unwrap_or_default(),

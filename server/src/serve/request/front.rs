@@ -40,6 +40,7 @@ use crate::api::deadline::{Deadline, Limited};
 use crate::auth::audit::RemoteAddress;
 use crate::auth::{Credentials, Logins};
 use crate::gateway;
+use crate::http::Browsers;
 use crate::logging::traces::Traces;
 use crate::metrics::Metrics;
 use crate::metrics::grpc::Method;
@@ -92,6 +93,7 @@ pub(crate) struct Parts {
     pub(crate) traces: Option<Arc<Traces>>,
     pub(crate) services: Services,
     pub(crate) health: HealthServer<HealthService>,
+    pub(crate) browsers: Arc<Browsers>,
     pub(crate) client: Router,
     pub(crate) metrics: Router,
     pub(crate) status: Router,
@@ -148,6 +150,12 @@ impl hyper::service::Service<Request<Incoming>> for Front {
     type Future = Answering;
 
     fn call(&self, request: Request<Incoming>) -> Answering {
+        // The status port serves its own page, and has its own check.
+        if self.surface != Surface::Status
+            && let Some(response) = self.parts.browsers.reject(&request, self.session.is_some())
+        {
+            return Answering::new(Box::pin(unread::respond(response.map(Body::new), request)), None);
+        }
         self.registration.get_or_init(|| self.register(request.headers()));
         let kind = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
         let is_grpc = kind.is_some_and(|kind| kind.starts_with(b"application/grpc"));
