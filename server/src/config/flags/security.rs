@@ -80,7 +80,7 @@ pub(crate) struct SecurityFlags {
     /// Maximum TLS version: TLS1.2 or TLS1.3.
     #[arg(long, default_value = "")]
     pub(crate) tls_max_version: String,
-    /// Comma-separated origins of the web pages whose requests are served, such as https://ui.example.com. '*' allows all.
+    /// Comma-separated origins of the web pages whose requests are served. '*' allows all.
     /// Clients other than browsers need no entry.
     #[arg(long, default_value = "")]
     pub(crate) cors: Origins,

@@ -80,8 +80,8 @@ fn a_restriction_needs_a_listener_with_tls() {
 #[test]
 fn the_tls_settings_of_managers_are_accepted() {
     let args = format!(
-        "{SECURE} {FILES} --client-cert-auth=true --trusted-ca-file=/ca {SECURE_PEER} {PEER_FILES} \
-         --peer-client-cert-auth=true --listen-metrics-urls=http://127.0.0.1:3"
+        "{SECURE} {FILES} --client-cert-auth=true --trusted-ca-file=/ca {PEER_FILES} \
+         --listen-peer-urls=https://127.0.0.1:2 --peer-client-cert-auth=true --listen-metrics-urls=http://127.0.0.1:3"
     );
     config(&args);
     config(&format!("{args} --client-cert-auth=false"));
