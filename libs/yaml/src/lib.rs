@@ -3,7 +3,7 @@
 //! The dialect is YAML 1.2: `yes`, `010` and `1_000` are text, `<<` is an ordinary key, and repeated keys
 //! reach the caller. Each caller interprets these cases as etcd or kubectl would.
 //!
-//! READING ORDER: `legacy` rewrites older syntax, `split` divides a text into documents, and `node` defines
+//! READING ORDER: `text` decodes a file, `legacy` rewrites older syntax, `split` divides a text into documents, and `node` defines
 //! an untyped tree of values. [`documents`] is the entry point.
 //!
 //! INVARIANT: time and memory are linear in the length of the text, whatever its nesting and aliases.
@@ -13,6 +13,7 @@ mod node;
 mod split;
 #[cfg(test)]
 mod tests;
+mod text;
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -26,6 +27,7 @@ use serde_saphyr::{
     Budget, DuplicateKeyPolicy, Error, MergeKeyPolicy, MessageFormatter, NonFiniteFloatPolicy, Options,
     SerializerOptions, UserMessageFormatter,
 };
+pub use text::{read_lossy, read_text};
 
 /// Deepest nesting of lists and mappings.
 const DEPTH_MAX: usize = 128;

@@ -8,27 +8,15 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_path_to_error::{Path, Segment};
 
-/// Maximum size of a manifest file, bytes. The dump of a cluster with 150,000 pods is about 2 GB.
-const FILE_BYTES_MAX: u64 = 8 << 30;
+/// Maximum size of a manifest file. The dump of a cluster with 150,000 pods is about 2 GB.
+const FILE_MIB_MAX: u64 = 8 << 10;
 
 /// Reads all of `source` as text, without its byte order mark.
 ///
 /// # Errors
 /// If it cannot be read, is too large, or is neither UTF-8 nor UTF-16.
 pub(crate) fn read_text(source: impl Read) -> io::Result<String> {
-    let invalid = |text: &str| io::Error::new(io::ErrorKind::InvalidData, text);
-    let mut bytes = Vec::new();
-    source.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(invalid("it is larger than 8 GiB"));
-    }
-    let text = match encoding_rs::Encoding::for_bom(&bytes) {
-        None => String::from_utf8(bytes).ok(),
-        Some((encoding, mark_len)) => {
-            encoding.decode_without_bom_handling_and_without_replacement(&bytes[mark_len..]).map(Into::into)
-        }
-    };
-    text.ok_or_else(|| invalid("it is neither UTF-8 nor UTF-16; save it as UTF-8"))
+    yaml::read_text(source, FILE_MIB_MAX)
 }
 
 /// Parses `text` into its documents.

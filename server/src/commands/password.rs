@@ -16,7 +16,7 @@ pub(super) fn from_file() -> impl TypedValueParser<Value = String> {
 
 /// Reads the only line of `source`. Spaces are part of the password. Errors never quote the content.
 fn read(source: impl Read) -> io::Result<String> {
-    let text = server::config::read_text(source, FILE_MIB_MAX)?;
+    let text = yaml::read_text(source, FILE_MIB_MAX)?;
     let mut lines = text.split(['\r', '\n']).filter(|line| !line.is_empty());
     match (lines.next(), lines.next()) {
         (Some(password), None) => Ok(password.to_owned()),

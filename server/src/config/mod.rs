@@ -60,7 +60,7 @@ pub(crate) use values::GoDuration;
 pub use values::size::parse_size;
 pub use values::url::{Encryption, ListenUrl, Place, Scheme, Url};
 pub use values::{ValueError, parse_duration};
-pub use yaml::{pasted_text_hint, read_text};
+pub use yaml::pasted_text_hint;
 
 /// What the program was asked to do.
 #[derive(Debug)]

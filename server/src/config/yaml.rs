@@ -5,7 +5,7 @@
 //! keys.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read as _};
+use std::io;
 use std::path::Path;
 
 use sorted::DynSort as _;
@@ -24,26 +24,7 @@ const FILE_MIB_MAX: u64 = 1;
 /// If it cannot be read, is too large, or is neither UTF-8 nor UTF-16.
 #[expect(clippy::disallowed_methods, reason = "the configuration is no part of the store")]
 pub(super) fn read(path: &Path) -> io::Result<String> {
-    read_text(std::fs::File::open(path)?, FILE_MIB_MAX)
-}
-
-/// Reads at most `mib_max` MiB of text: UTF-8, or UTF-16 with a byte order mark.
-///
-/// # Errors
-/// If it cannot be read, is too large, or has another encoding.
-pub fn read_text(source: impl io::Read, mib_max: u64) -> io::Result<String> {
-    let bytes_max = mib_max.saturating_mul(1 << 20);
-    let invalid = |text: &str| io::Error::new(io::ErrorKind::InvalidData, text);
-    let mut bytes = Vec::new();
-    source.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > bytes_max {
-        return Err(invalid(&format!("it is larger than {mib_max} MiB")));
-    }
-    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
-    if is_malformed {
-        return Err(invalid("it is neither UTF-8 nor UTF-16; save it as UTF-8"));
-    }
-    Ok(text.into_owned())
+    yaml::read_text(std::fs::File::open(path)?, FILE_MIB_MAX)
 }
 
 /// Parses the first document of `text`.

@@ -14,7 +14,8 @@ use std::{fmt, io};
 use serde::de::{self, DeserializeOwned, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
-use server::config::{pasted_text_hint, read_text};
+use server::config::pasted_text_hint;
+use yaml::read_text;
 
 use super::Failure;
 pub(super) use units::{Seconds, Size};

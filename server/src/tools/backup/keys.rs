@@ -4,7 +4,6 @@
 //! INVARIANTS: a set of keys is never empty. No error message quotes a key or a line of a key file, since
 //! that text may be a private key that was passed by mistake.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use sorted::VecMap;
@@ -12,7 +11,7 @@ use sorted::VecMap;
 use super::{BackupError, Result};
 
 /// Maximum size of a key file.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+const FILE_MIB_MAX: u64 = 1;
 /// Maximum number of recipients, and of identities. Each identity is tried on each recipient of each file.
 const KEYS_MAX: usize = 100;
 
@@ -129,14 +128,7 @@ fn read<T>(
     };
     #[expect(clippy::disallowed_methods, reason = "a user's file, which may be a pipe")]
     let file = std::fs::File::open(path).map_err(|error| failed(&error))?;
-    let mut bytes = Vec::new();
-    if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| failed(&error))? as u64
-        > FILE_BYTES_MAX
-    {
-        return Err(failed(&"it is larger than 1 MiB"));
-    }
-    // Follows a byte order mark: PowerShell redirects output as UTF-16.
-    let text = encoding_rs::UTF_8.decode(&bytes).0.replace("\r\n", "\n");
+    let text = yaml::read_lossy(file, FILE_MIB_MAX).map_err(|error| failed(&error))?.0.replace("\r\n", "\n");
     let lines = (1..)
         .zip(text.split(['\n', '\r']).map(str::trim))
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));

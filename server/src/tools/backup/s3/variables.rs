@@ -1,14 +1,13 @@
 //! Reads the `AWS_*` environment variables that configure the S3 client, and the files that they name.
 
 use std::io;
-use std::io::Read as _;
 use std::path::Path;
 
 use reqwest::Url;
 use sorted::VecMap;
 
 /// Maximum size of a profile file or a CA bundle.
-const FILE_BYTES_MAX: u64 = 16 << 20;
+const FILE_MIB_MAX: u64 = 16;
 /// The environment variables that name the endpoint, in order of precedence.
 pub(super) const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
 
@@ -32,11 +31,8 @@ pub(super) fn read_file(path: &Path) -> io::Result<String> {
 /// Reads a text file, and ends its lines with `\n`. Comments may be in any encoding.
 #[expect(clippy::disallowed_methods, reason = "a user's file, which may be a pipe")]
 pub(super) fn read_text(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    if std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
-        return Err(io::Error::other("it is larger than 16 MiB"));
-    }
-    Ok(encoding_rs::UTF_8.decode(&bytes).0.replace("\r\n", "\n").replace('\r', "\n"))
+    let (text, _) = yaml::read_lossy(std::fs::File::open(path)?, FILE_MIB_MAX)?;
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// The HTTP URL in a variable, if that is set.
