@@ -26,6 +26,7 @@ fn config() -> StoreConfig {
     StoreConfig {
         identity: Identity::new(Origin::alone(1, member.clone()), 1),
         dialer: Dialer::nobody(),
+        compression: Default::default(),
         member,
         member_rules: MemberRules::default(),
         forces_new_cluster: false,

@@ -61,7 +61,6 @@ pub(crate) struct Lanes {
 
 /// The urgency of the work that a shard has done. The variants are ordered from least to most urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Urgency {
     /// Only ordinary requests.
     None,

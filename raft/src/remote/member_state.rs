@@ -17,7 +17,6 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A member's own report of its revision and disk usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MemberState {
     /// The newest revision that the member has applied.
     pub revision: i64,
@@ -36,7 +35,6 @@ pub struct MemberState {
 
 /// Why a member's state is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum MemberStateError {
     /// The cluster version is too low for the request.
     #[error("needs cluster version 3")]

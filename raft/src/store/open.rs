@@ -173,7 +173,7 @@ impl Base {
 
         let flushed = |group| opened.applied.groups.get(&group).copied().unwrap_or(0);
         let (other_groups, memberships) = restore_groups(&config, &stored, flushed);
-        let compression = Arc::new(ValueCompression::new(config.dialer.compression()));
+        let compression = Arc::new(ValueCompression::new(config.compression.clone()));
         compression.set_cluster_version(stored.home.cluster_version);
         compression.set_dictionaries(&stored.home.dictionaries, &engine)?;
         let tail = Arc::new(Tail::new(stored.home.revision));

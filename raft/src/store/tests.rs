@@ -28,6 +28,7 @@ async fn alone() -> Store {
         identity: Identity::new(Origin::alone(9, member.clone()), 1),
         member,
         dialer: Dialer::nobody(),
+        compression: Default::default(),
         member_rules: MemberRules::default(),
         forces_new_cluster: false,
         heartbeat_ms: 100,

@@ -6,7 +6,6 @@ use crate::types::{Build, FormatVersion};
 
 /// A member's build, as known to another member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemberVersion {
     /// The member's id.
     pub id: u64,

@@ -23,7 +23,6 @@ pub const NAME_BYTES_MAX: usize = 128;
 /// The parameters of an activity report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Query {
     /// Maximum number of rows in each table, from 1 to [`ROWS_MAX`].
     pub limit: u32,
@@ -64,7 +63,6 @@ impl Query {
 /// The sort key of a report's tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Sort {
     /// By the combined rate of reads and writes.
     Requests,
@@ -79,7 +77,6 @@ pub enum Sort {
 /// The activity of the members in `members`. Every table is sorted, with the highest row first.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Report {
     /// All members, including those whose data is missing.
     pub members: Vec<MemberActivity>,
@@ -106,7 +103,6 @@ pub struct Report {
 /// One member's share of a [`Report`].
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MemberActivity {
     /// The member ID, in hexadecimal.
     pub id: String,
@@ -125,7 +121,6 @@ pub struct MemberActivity {
 /// Request and byte rates, per second.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Rates {
     /// Puts, deletions and transactions that may write, per second, whether or not they succeed.
     pub writes: f64,
@@ -143,7 +138,6 @@ pub struct Rates {
 /// The request rates of one key or prefix.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the names say it")]
 pub struct KeyRates {
     pub name: String,
@@ -153,7 +147,6 @@ pub struct KeyRates {
 /// The request rates of one client.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the names say it")]
 pub struct ClientRates {
     pub client: ClientName,
@@ -163,7 +156,6 @@ pub struct ClientRates {
 /// Identifies the client that sent a request. Unknown fields are empty.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ClientName {
     /// The authenticated user, or else the common name of the client certificate.
     pub user: String,
@@ -176,7 +168,6 @@ pub struct ClientName {
 /// A slow request, with its duration by phase.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct SlowRequest {
     /// The name of the member that received the request.
     pub member: String,
@@ -208,7 +199,6 @@ pub struct SlowRequest {
 /// A watcher and its lag.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct WatcherLag {
     /// The name of the member that serves the watcher.
     pub member: String,
@@ -230,7 +220,6 @@ pub struct WatcherLag {
 /// A cluster event, such as an election or an alarm.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ClusterEvent {
     /// Time of the first observation, in Unix milliseconds.
     pub time_ms: u64,
@@ -258,7 +247,6 @@ pub struct Subject<'a> {
 
 /// How a request is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Effect {
     /// Counted as a read.
     Read,
@@ -271,7 +259,6 @@ pub enum Effect {
 /// The successful writes to one Kubernetes resource that this member has received since it started; estimated
 /// from samples.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ResourceWrites {
     /// The resource's name as in kubectl, or `other`.
     pub resource: String,

@@ -14,7 +14,6 @@ pub const WAIT_BUCKETS_US: [u64; 8] = [1_000, 4_000, 16_000, 64_000, 256_000, 1_
 
 /// One member's admission statistics for a class, since it started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClassStats {
     /// The class that these statistics describe.
     pub class: Class,

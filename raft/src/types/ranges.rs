@@ -16,7 +16,6 @@ pub(crate) use raft_base::types::ranges::{Quoted, Step};
 
 /// The size and load of a range, as one member measures them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RangeStats {
     /// First key; empty for the first range.
     pub start: Bytes,
@@ -41,7 +40,6 @@ pub struct RangeStats {
 
 /// The actions that the reconciler would take now, and its reasons for skipping others.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RangePlan {
     /// Why none of the actions is carried out: the policy is paused, the cluster has one group, or its
     /// version is below 3.
@@ -54,7 +52,6 @@ pub struct RangePlan {
 
 /// An action with its reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PlannedAction {
     /// The action to take.
     pub action: RangeAction,
@@ -64,7 +61,6 @@ pub struct PlannedAction {
 
 /// How many actions of one kind this member has attempted since it started, by outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
-#[non_exhaustive]
 pub struct ActionCounts {
     /// One of [`RangeAction::KINDS`].
     pub kind: &'static str,

@@ -8,7 +8,6 @@ pub(crate) use raft_base::types::sets::{SentRow, SetCommand};
 
 /// The replica sets of a cluster, and the moves between them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct SetsStatus {
     /// The set of the member that responds.
     pub own_set: SetId,
@@ -28,7 +27,6 @@ pub struct SetsStatus {
 
 /// The status of one replica set.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct SetStatus {
     /// The replica set's ID.
     pub id: SetId,
@@ -64,7 +62,6 @@ pub struct SetStatus {
 
 /// A range on its way to another set.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct MoveStatus {
     /// The range's first key.
     pub start: Bytes,

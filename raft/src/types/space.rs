@@ -22,7 +22,6 @@ pub const KEY_BYTES_MAX: usize = 1024;
 
 /// The parameters of a space usage report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct UsageQuery {
     /// The key prefix to measure; empty for all keys.
     pub prefix: Bytes,
@@ -37,7 +36,6 @@ pub struct UsageQuery {
 
 /// The space that the keys of a prefix take.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Usage {
     /// The revision that was measured. If results of several replica sets were merged, the lowest of their
     /// revisions.
@@ -63,7 +61,6 @@ pub struct Usage {
 
 /// The key count and byte sizes of a set of keys. Byte sizes include both keys and values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Size {
     /// Number of live keys.
     pub keys: u64,
@@ -79,7 +76,6 @@ pub struct Size {
 
 /// A table of space usage, with one row per prefix, resource, API group or namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Table {
     /// Each name with its size, in descending order of [`Size::bytes`].
     pub rows: Vec<(Bytes, Size)>,
@@ -90,7 +86,6 @@ pub struct Table {
 
 /// One of the largest live keys, with its size.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LargeKey {
     /// The key's first [`KEY_BYTES_MAX`] bytes.
     pub key: Bytes,
@@ -102,7 +97,6 @@ pub struct LargeKey {
 
 /// The versions of a key that compaction has left.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct KeyHistory {
     /// The newest revision when the history was read. If results of several members were merged, the lowest
     /// of their revisions.
@@ -117,7 +111,6 @@ pub struct KeyHistory {
 
 /// One change of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct KeyVersion {
     /// The revision of the change.
     pub revision: i64,

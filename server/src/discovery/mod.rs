@@ -25,7 +25,6 @@ pub enum Discovery {
 
 /// Why the initial members could not be discovered.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum DiscoveryError {
     /// The client of the discovery service is misconfigured, or a request failed.
     #[error("discovery: {0}")]

@@ -15,7 +15,6 @@ Usage: keelson [flags]
 /// The configuration is not usable. Nothing has been created; the caller prints it to stderr and ends with
 /// [`ConfigError::exit_code`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum ConfigError {
     /// The command line cannot be read. Printed with a line of usage.
     Usage {

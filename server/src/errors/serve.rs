@@ -5,7 +5,6 @@ use super::FileError;
 
 /// Why the server failed to start, or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ServeError {
     /// The configuration conflicts with the stored state, or is invalid for a first start.
     #[error("{0}")]

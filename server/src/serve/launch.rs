@@ -171,7 +171,7 @@ impl<'a> Launch<'a> {
             let (candidate, _responding) = self.candidate(false)?;
             self.settings.bootstrap = Ok(self.unless_stopped(candidate.found_or_join()).await?);
             // The founder starts alone: replica sets are formed as their members are admitted.
-            self.settings.dialer = self.settings.dialer.clone().with_replication_factor(None);
+            self.settings.replication_factor = None;
             return Ok(());
         }
         let origin = self.settings.bootstrap.clone().map_err(ServeError::Config)?;

@@ -35,9 +35,12 @@ pub struct Settings {
     pub listen: ListenSettings,
     /// The identity and cluster of a member that starts without data, or why it cannot start without data.
     pub bootstrap: Result<Origin, String>,
-    /// Connects to other members, and announces this member's build and a new cluster's replication factor.
-    /// It also carries the value compression settings.
+    /// Connects to other members, and announces this member's build.
     pub dialer: Dialer,
+    /// The size of a new cluster's replica sets; `None` for one set.
+    pub replication_factor: Option<u32>,
+    /// How values are compressed.
+    pub compression: engine::CompressionOptions,
     /// The rules by which membership changes are rejected.
     pub member_rules: MemberRules,
     /// Whether to remove all other members, and start as a single-member cluster.
@@ -162,7 +165,7 @@ impl Settings {
     /// # Errors
     /// [`ServeError::Config`] if the members do not form sets.
     pub(crate) fn new_identity(&self, origin: Origin, store_id: u64) -> Result<raft::Identity, ServeError> {
-        let factor = self.dialer.replication_factor().filter(|_| origin.founds);
+        let factor = self.replication_factor.filter(|_| origin.founds);
         let identity = raft::Identity::new(origin, store_id);
         let Some(factor) = factor else { return Ok(identity) };
         identity
@@ -222,6 +225,8 @@ impl Settings {
         // A restart ignores these flags, and must not wait for their names.
         let is_restart = crate::data_dir::has_member(&config.data_dir);
         let bootstrap = config.bootstrap(if is_restart { Resolver::OFFLINE } else { Resolver::patient() });
+        let mut compression = config.compression.clone();
+        compression.is_enabled &= config.max_cluster_version >= raft::FormatVersion::V3;
         Ok(Settings {
             name: config.name.clone(),
             auto_compaction: config.auto_compaction,
@@ -243,12 +248,11 @@ impl Settings {
                 keepalive_min_time: config.grpc_keepalive_min_time,
             },
             bootstrap: bootstrap.map_err(|error| error.to_string()),
-            dialer: peers::dialer(peer_tls)
-                .announcing(
-                    Build::new(KEELSON_VERSION, KEELSON_COMMIT).with_max_version(config.max_cluster_version),
-                )
-                .with_replication_factor(config.replication_factor)
-                .with_compression(config.compression.clone()),
+            dialer: peers::dialer(peer_tls).announcing(
+                Build::new(KEELSON_VERSION, KEELSON_COMMIT).with_max_version(config.max_cluster_version),
+            ),
+            replication_factor: config.replication_factor,
+            compression,
             member_rules: MemberRules {
                 strict: config.strict_reconfig_check,
                 learners_max: config.max_learners,

@@ -241,7 +241,7 @@ pub(crate) fn keys(
     options.log.seed = clock::seed();
     let mut import = Import::begin(disk, options, identity, compacted, &leases, accounts)
         .map_err(text)?
-        .compressing(settings.dialer.compression())
+        .compressing(settings.compression.clone())
         .with_set_quota(settings.quota_bytes)
         .with_policies(database.policies().map_err(damaged)?);
     let (mut changes, mut marker) = (0u64, None);

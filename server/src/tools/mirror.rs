@@ -140,7 +140,6 @@ pub struct Mirrored {
 
 /// The settings of `keelson mirror`.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct MirrorOptions {
     /// The target's `--max-txn-ops`.
     pub ops_max: usize,

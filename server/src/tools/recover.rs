@@ -34,7 +34,6 @@ const SUFFICIENT_BUMP: u64 = 1_000_000_000;
 
 /// A completed recovery. It is stored beside the old store, so that a repeated command can print it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Report {
     /// The name of the new cluster's only member.
     pub member: String,

@@ -26,7 +26,6 @@ pub struct SalvageOptions {
 
 /// Why a salvage wrote no directory.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SalvageError {
     /// The old directory cannot be read.
     #[error("cannot salvage {0}: {1}")]
@@ -104,7 +103,7 @@ pub fn run(
             return Err(SalvageError::AuthLost(source.to_owned()));
         }
         let written =
-            salvage.write(target, settings.dialer.compression(), settings.quota_bytes, finish, progress);
+            salvage.write(target, settings.compression.clone(), settings.quota_bytes, finish, progress);
         written.and_then(|report| finish_new(&new).map(|()| report).map_err(failed)).map_err(|error| {
             match error {
                 raft::Error::NoSpace => SalvageError::NoSpace(path.clone()),

@@ -14,7 +14,7 @@ use crate::common::{Connection, served_with, settings, soon};
 fn lists_and_snapshots_have_the_original_values_in_order() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut settings = settings(dir.path());
-    settings.dialer = settings.dialer.with_compression(CompressionOptions::enabled().excluding("k1"));
+    settings.compression = CompressionOptions::enabled().excluding("k1");
     served_with(settings, dir, async |running| {
         let connection = Connection::new(running.client).await;
         let mut kv = KvClient::new(connection.clone());

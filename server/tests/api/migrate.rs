@@ -519,7 +519,5 @@ fn a_watch_that_nobody_reads_holds_nothing_else_up() {
 }
 
 fn three_ops() -> mirror::MirrorOptions {
-    let mut options = mirror::MirrorOptions::default();
-    options.ops_max = 3;
-    options
+    mirror::MirrorOptions { ops_max: 3, ..Default::default() }
 }

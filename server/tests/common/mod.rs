@@ -67,6 +67,8 @@ pub fn settings(data_dir: &Path) -> Settings {
         },
         bootstrap: Ok(raft::Origin { division: topology::division(), ..raft::Origin::alone(0xc1, member) }),
         dialer: raft::Dialer::nobody(),
+        replication_factor: None,
+        compression: Default::default(),
         member_rules: raft::MemberRules::default(),
         force_new_cluster: false,
         peer_urls,

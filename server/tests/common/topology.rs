@@ -140,9 +140,8 @@ fn connect(settings: &mut Settings, port: u16) {
     let Ok(Invocation::Serve(defaults)) = load(std::iter::empty(), std::iter::empty()) else {
         panic!("the defaults are valid");
     };
-    let dialer = Settings::from_config(&defaults).expect("the defaults are valid").dialer;
-    settings.dialer =
-        dialer.with_replication_factor(Some(SET_SIZE)).with_compression(settings.dialer.compression());
+    settings.dialer = Settings::from_config(&defaults).expect("the defaults are valid").dialer;
+    settings.replication_factor = Some(SET_SIZE);
     settings.listen.peer = vec![ListenUrl::tcp("127.0.0.1", port)];
     settings.peer_urls = urls(port);
     // Tools find the members of each set by these URLs.

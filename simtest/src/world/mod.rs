@@ -361,9 +361,8 @@ impl World {
         let sets = (plan.sets > 1).then(|| Sets::new(access.bursts.clone(), trace.clone()));
         let member = |host: Host| {
             let mut settings = settings_of(plan, host);
-            settings.dialer = member::dialer(&network, host)
-                .with_replication_factor(settings.dialer.replication_factor())
-                .with_compression(compression::options(plan, host));
+            settings.dialer = member::dialer(&network, host);
+            settings.compression = compression::options(plan, host);
             settings.shards_max = shards::count(plan, host);
             let dice = if host == 1 { dice.apart(3) } else { dice.apart(1_000 + host as u64) };
             let founds = host <= plan.founders();

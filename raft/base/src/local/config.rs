@@ -32,6 +32,8 @@ pub struct StoreConfig {
     pub member: Member,
     /// Opens connections to peers.
     pub dialer: Dialer,
+    /// How the member compresses the values that it replicates, once the cluster version allows.
+    pub compression: engine::CompressionOptions,
     /// The checks that keep membership changes from losing the quorum.
     pub member_rules: MemberRules,
     /// Continue as the only member, because the others are permanently lost. This member's data, including

@@ -6,10 +6,9 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use engine::CompressionOptions;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::version::{Build, FormatVersion};
+use super::version::Build;
 
 /// A connection to another member, ready for its first byte.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -19,25 +18,18 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
 /// A connection being made.
 pub type Dialing = Pin<Box<dyn Future<Output = io::Result<Box<dyn Connection>>> + Send>>;
 
-/// Opens connections to peer URLs, and holds the settings that this member announces in the handshake. Cheap
+/// Opens connections to peer URLs, and holds the build that this member announces in the handshake. Cheap
 /// to clone.
 #[derive(Clone)]
 pub struct Dialer {
     dial: Arc<dyn Fn(Vec<String>) -> Dialing + Send + Sync>,
     build: Arc<Build>,
-    replication_factor: Option<u32>,
-    compression: Arc<CompressionOptions>,
 }
 
 impl Dialer {
     /// A dialer that connects by `dial`.
     pub fn new(dial: impl Fn(Vec<String>) -> Dialing + Send + Sync + 'static) -> Self {
-        Dialer {
-            dial: Arc::new(dial),
-            build: Arc::default(),
-            replication_factor: None,
-            compression: Arc::default(),
-        }
+        Dialer { dial: Arc::new(dial), build: Arc::default() }
     }
 
     /// Sets the build that the member announces in every hello, and with it the highest cluster version that
@@ -51,34 +43,6 @@ impl Dialer {
     #[must_use]
     pub fn build(&self) -> &Build {
         &self.build
-    }
-
-    /// Sets the replication factor that a founding member announces, as part of its cluster ID. The code that
-    /// creates the member's identity passes it to [`crate::local::Identity::with_replication_factor`].
-    #[must_use]
-    pub fn with_replication_factor(self, replication_factor: Option<u32>) -> Self {
-        Dialer { replication_factor, ..self }
-    }
-
-    /// The replication factor that a founding member announces; see [`Dialer::with_replication_factor`].
-    #[must_use]
-    pub fn replication_factor(&self) -> Option<u32> {
-        self.replication_factor
-    }
-
-    /// Sets how the member compresses the values that it replicates, once the cluster version allows. By
-    /// default it does not.
-    #[must_use]
-    pub fn with_compression(self, compression: CompressionOptions) -> Self {
-        Dialer { compression: Arc::new(compression), ..self }
-    }
-
-    /// The compression of values; off if the member is held at a cluster version without it.
-    #[must_use]
-    pub fn compression(&self) -> CompressionOptions {
-        let mut options = CompressionOptions::clone(&self.compression);
-        options.is_enabled &= self.build.max_version() >= FormatVersion::V3;
-        options
     }
 
     /// A dialer that always fails, for a member without peers.

@@ -6,7 +6,6 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 /// Why a request was rejected or has an unknown outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
-#[non_exhaustive]
 pub enum Error {
     // The request itself is wrong: nothing was done, the same request never succeeds.
     /// A required key is empty.

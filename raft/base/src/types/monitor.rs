@@ -16,7 +16,6 @@ pub trait Monitor: std::fmt::Debug + Send + Sync {
 
 /// When a member was backed up, and when its certificates expire, in Unix seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MemberDates {
     /// The end of the last backup or snapshot; `None` if there was none since the member started.
     pub last_backup_seconds: Option<i64>,

@@ -43,7 +43,6 @@ pub enum Class {
 /// The kinds of request that rules tell apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Method {
     /// A Range request for one key, or a read-only transaction with only such requests.
     Get,
@@ -65,7 +64,6 @@ pub enum Method {
 /// The admission policy: request classes and their weights, rate limits, and quotas by prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Policy {
     /// The classification rules. The first rule that matches a request gives its class; if none does, it is
     /// [`Class::Default`].
@@ -88,7 +86,6 @@ pub struct Policy {
 /// Assigns a class to the requests that meet all its conditions. An empty list matches every request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Rule {
     /// The class of the requests that match.
     pub class: Class,
@@ -109,7 +106,6 @@ pub struct Rule {
 /// The kinds of kube-apiserver's requests that a rule recognizes by the form of their keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Kubernetes {
     /// A small request for one key: a node's or control plane's Lease, an API server's endpoint, or the key that
     /// its health check reads.
@@ -133,7 +129,6 @@ pub struct Weights {
 /// A token bucket on each member that limits gets, lists and writes by user, by key prefix, or by both.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RateLimit {
     /// If set, the limit applies only to this user's requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -152,7 +147,6 @@ pub struct RateLimit {
 /// would grow beyond it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Quota {
     /// The key prefix that the quota covers; empty for all keys.
     pub prefix: String,
@@ -172,7 +166,6 @@ pub struct Quota {
 
 /// The live keys under a quota, as one member has applied them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QuotaUsage {
     /// The quota whose usage is reported.
     pub quota: Quota,

@@ -27,7 +27,6 @@ pub const WINDOW_SECONDS_MAX: u64 = 600;
 /// The policy for automatic range splits, merges and moves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RangePolicy {
     /// Suspends all actions. Ranges are still measured, and the plan is still shown.
     pub paused: bool,
@@ -74,7 +73,6 @@ pub struct RangePolicy {
 /// `{"never_inside": "/a/b/"}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-#[non_exhaustive]
 pub enum BoundaryRule {
     /// Requires range boundaries at both ends of this prefix's keys.
     At(String),
@@ -93,7 +91,6 @@ pub enum BoundaryRule {
 /// Keeps the keys with a prefix in one group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Pin {
     /// The key prefix to pin; empty for all keys.
     pub prefix: String,
@@ -104,7 +101,6 @@ pub struct Pin {
 /// One step of the reconciler. It is displayed as one line, with keys escaped.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum RangeAction {
     /// Splits a range in two.
     Split {

@@ -409,7 +409,6 @@ pub struct GroupStatus {
 
 /// How far the retirement of a raft group has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RetirementStage {
     /// It runs until its ranges have moved away and every member has its log.
     Draining,

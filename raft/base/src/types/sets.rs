@@ -18,7 +18,6 @@ pub const SET_SIZES: [usize; 2] = [3, 5];
 
 /// How fast keys move between sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MovePace {
     /// Whether moves are paused, so that no further slice starts.
     pub paused: bool,

@@ -38,7 +38,6 @@ impl PeerTraffic {
 
 /// The messages that this member has sent to all others since the start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct PeerMessages {
     /// Number of votes, heartbeats and leadership confirmations sent.
     pub control: u64,

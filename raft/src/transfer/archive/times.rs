@@ -24,7 +24,6 @@ const LIKELY_MAX: usize = 10;
 
 /// Simultaneous readings of a leader's two clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Clocks {
     /// Wall-clock time, in Unix milliseconds.
     pub wall_ms: u64,
@@ -35,7 +34,6 @@ pub struct Clocks {
 
 /// The result of looking up which revision was the newest at a given wall-clock time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RevisionAt {
     /// This revision was certainly the newest at the requested time.
     Exactly(i64),

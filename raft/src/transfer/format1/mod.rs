@@ -58,7 +58,6 @@ pub fn stage(disk: &dyn Disk) -> Option<Stage> {
 
 /// The contents of an unconverted directory, with the end of its log applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Summary {
     /// etcd's cluster id.
     #[serde(skip)]

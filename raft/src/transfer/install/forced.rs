@@ -25,7 +25,6 @@ const PATIENCE: u32 = 3;
 
 /// What the peers of a stopped member report.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PeerSurvey {
     /// Too few respond to have a quorum with the member.
     NoQuorum,

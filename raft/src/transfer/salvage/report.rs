@@ -10,7 +10,6 @@ use crate::types::sets::SetId;
 
 /// The data that a salvage recovered, and its losses.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Salvaged {
     /// The revision of the new store, before a bump by its first leader.
     pub revision: i64,

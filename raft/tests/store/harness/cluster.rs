@@ -129,6 +129,7 @@ impl Cluster {
             identity: self.identity(id),
             member: Member { client_urls: vec![format!("http://c{id}")], ..member.clone() },
             dialer: self.dialer(id),
+            compression: self.compression.clone(),
             member_rules: self.rules,
             forces_new_cluster: self.forces_new_cluster,
             kept_log_bytes: self.kept_log_bytes,
@@ -160,10 +161,7 @@ impl Cluster {
 
     pub(crate) fn dialer(&self, id: u64) -> Dialer {
         let max = self.max_versions.get(&id).copied().unwrap_or(FormatVersion::NEWEST);
-        self.network
-            .dialer(id)
-            .announcing(Build::default().with_max_version(max))
-            .with_compression(self.compression.clone())
+        self.network.dialer(id).announcing(Build::default().with_max_version(max))
     }
 
     /// Adds a member without starting it. Returns its id.

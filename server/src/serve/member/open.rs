@@ -193,6 +193,7 @@ pub(super) async fn open_store(
         },
         identity,
         dialer: settings.dialer.clone(),
+        compression: settings.compression.clone(),
         member_rules: settings.member_rules,
         forces_new_cluster: is_forced,
         heartbeat_ms: settings.heartbeat_ms,

@@ -23,7 +23,7 @@ pub(in crate::serve) fn check_founded(settings: &Settings, identity: &Identity) 
     let size = identity.replication_factor().map_or(members.len(), |factor| factor as usize);
     // A smaller cluster may have grown to that size since.
     if let Some(factor) =
-        settings.dialer.replication_factor().filter(|factor| size >= SET_SIZES[0] && *factor as usize != size)
+        settings.replication_factor.filter(|factor| size >= SET_SIZES[0] && *factor as usize != size)
     {
         return Err(ServeError::Config(format!(
             "this cluster was created with replica sets of {size} members, not --replication-factor={factor}; remove the flag"
@@ -51,7 +51,7 @@ pub(super) fn check_adoption(
     origin: &Origin,
 ) -> Result<(), ServeError> {
     let (groups, wanted) = (stored.division.groups, settings.raft_groups);
-    match settings.dialer.replication_factor() {
+    match settings.replication_factor {
         Some(factor) if origin.members.len() > factor as usize => Err(ServeError::Config(format!(
             "the data was restored or imported for one replica set, so --replication-factor={factor} cannot divide it; restore or \
              import it again with all flags of this start"

@@ -20,7 +20,6 @@ const FORMAT_4: u32 = 4;
 /// Which data an offline backup includes if the replica sets end at different revisions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum OfflineMode {
     /// The history up to the newest revision that all sets have.
     Consistent,

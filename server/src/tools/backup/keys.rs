@@ -19,7 +19,6 @@ type Recipient = Box<dyn age::Recipient + Send + Sync>;
 type Identity = Box<dyn age::Identity + Send + Sync>;
 
 /// The public keys that a backup is encrypted to.
-#[non_exhaustive]
 pub struct Recipients {
     /// The recipients' public keys, by their canonical text.
     pub(super) keys: VecMap<String, Recipient>,
@@ -55,7 +54,6 @@ impl Recipients {
 }
 
 /// The private keys that are tried on an encrypted backup.
-#[non_exhaustive]
 pub struct Identities {
     pub(super) keys: Vec<Identity>,
 }

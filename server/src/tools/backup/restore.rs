@@ -87,7 +87,7 @@ pub fn restore(
         }
     };
     let target = (Arc::clone(&disk) as Arc<dyn engine::disk::Disk>, options, identity);
-    let archive = archive.compressing(settings.dialer.compression()).with_set_quota(settings.quota_bytes);
+    let archive = archive.compressing(settings.compression.clone()).with_set_quota(settings.quota_bytes);
     let restored = archive.restore(revision, finish, target, &mut count).and_then(|revision| {
         finish_new(&disk).map_err(|error| raft::Error::Storage(error.to_string()))?;
         Ok(revision)

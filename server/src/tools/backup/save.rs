@@ -31,7 +31,6 @@ const ATTEMPT_PAUSE: Duration = Duration::from_secs(1);
 
 /// How a backup is made.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct SaveOptions {
     /// The copy's rate limit, in bytes per second.
     pub rate: Option<u64>,

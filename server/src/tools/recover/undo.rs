@@ -18,7 +18,6 @@ use crate::tools::import::store_dir;
 
 /// A recovery that was undone.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Undone {
     /// The directory that has the recovered store now.
     pub recovered_store: PathBuf,

@@ -40,7 +40,6 @@ pub struct Survivors {
 
 /// Describes the contents and the losses of a store that was made from [`Survivors`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Recovered {
     /// The recovered store's newest revision.
     pub revision: i64,

@@ -37,7 +37,6 @@ pub struct RecoverOptions {
 
 /// Describes the store of a recovered cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Recovery {
     /// The part of the old history that it has.
     pub kept: Recovered,

@@ -19,7 +19,6 @@ use super::Catalogue;
 
 /// How a backup relates to the others in its location.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Standing {
     /// An identifier that is equal for all backups of the same history.
     pub history: usize,

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 /// How [`Plan::read`](super::Plan::read) plans a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Options {
     /// Delete the keys that were created after the restore point, if that is a [`Point::At`](super::Point::At).
     pub deletes_new: bool,
@@ -21,7 +20,6 @@ pub struct Options {
 /// How a restore deals with kube-controller-manager, whose garbage collector remembers deleted owners until
 /// it exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub enum Controllers {
     /// Leave it running. It may delete restored dependents at any later time.
     #[default]

@@ -42,7 +42,6 @@ pub enum Phase {
 /// Why a restore failed, and when.
 #[derive(Debug, thiserror::Error)]
 #[error("{error}")]
-#[non_exhaustive]
 pub struct ApplyError {
     /// The cause.
     pub error: BackupError,

@@ -18,7 +18,6 @@ use crate::tools::scan::{Scan, Snapshot as _, key_range, prefix_range};
 
 /// A point in the past. A restore changes keys that exist only with [`Point::At`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Point {
     /// A revision, a time, or the newest data.
     At(At),

@@ -24,7 +24,6 @@ const TXN_BYTES: usize = 1 << 20;
 
 /// What to do with a key whose lease at the restore point has since expired or been revoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub enum ExpiredKeys {
     /// Do not restore it.
     #[default]
@@ -35,7 +34,6 @@ pub enum ExpiredKeys {
 
 /// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Outcome {
     /// The keys that were written, or would be.
     pub counts: Counts,
