@@ -32,15 +32,20 @@ impl ActivityApi {
 }
 
 fn query(request: pb::TopRequest) -> Result<Query, String> {
-    let mut query = Query::default();
-    query.sort = match pb::top_request::Sort::try_from(request.sort) {
-        Ok(pb::top_request::Sort::Requests) => Sort::Requests,
-        Ok(pb::top_request::Sort::Writes) => Sort::Writes,
-        Ok(pb::top_request::Sort::Reads) => Sort::Reads,
-        Ok(pb::top_request::Sort::Bytes) => Sort::Bytes,
-        Err(_) => {
-            return Err(format!("unknown sort order {}; use REQUESTS, WRITES, READS or BYTES", request.sort));
-        }
+    let mut query = Query {
+        sort: match pb::top_request::Sort::try_from(request.sort) {
+            Ok(pb::top_request::Sort::Requests) => Sort::Requests,
+            Ok(pb::top_request::Sort::Writes) => Sort::Writes,
+            Ok(pb::top_request::Sort::Reads) => Sort::Reads,
+            Ok(pb::top_request::Sort::Bytes) => Sort::Bytes,
+            Err(_) => {
+                return Err(format!(
+                    "unknown sort order {}; use REQUESTS, WRITES, READS or BYTES",
+                    request.sort
+                ));
+            }
+        },
+        ..Default::default()
     };
     if request.limit != 0 {
         query.limit = request.limit;

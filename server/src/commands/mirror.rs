@@ -108,9 +108,8 @@ impl TargetFlags {
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
     let (source, target) = (flags.store.store(), flags.target.apply(flags.store.same_access(&flags.to))?);
-    let mut options = MirrorOptions::default();
-    options.ops_max = flags.max_txn_ops;
-    options.waits_for_writers = !flags.at_once;
+    let mut options =
+        MirrorOptions { ops_max: flags.max_txn_ops, waits_for_writers: !flags.at_once, ..Default::default() };
     let _log = log_to_stderr(Level::Info)?;
     let (mut progress, confirmed) = (Progress::new(), Cell::new(None));
     let mut told = |step| match step {

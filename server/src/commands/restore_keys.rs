@@ -55,17 +55,17 @@ pub(super) struct WriteFlags {
 
 impl WriteFlags {
     fn options(&self) -> Options {
-        let mut options = Options::default();
-        options.deletes_new = self.delete_new;
-        options.overwrites_objects = self.overwrite_objects;
-        options.allows_unused_keys = self.allow_unused_encryption_keys;
-        options.verify_after = self.verify_after;
-        options.controllers = match (self.controllers_stopped, self.no_controller_restart) {
-            (true, _) => Controllers::Stopped,
-            (_, true) => Controllers::Running,
-            _ => Controllers::Restart(self.restart_timeout),
-        };
-        options
+        Options {
+            deletes_new: self.delete_new,
+            overwrites_objects: self.overwrite_objects,
+            allows_unused_keys: self.allow_unused_encryption_keys,
+            verify_after: self.verify_after,
+            controllers: match (self.controllers_stopped, self.no_controller_restart) {
+                (true, _) => Controllers::Stopped,
+                (_, true) => Controllers::Running,
+                _ => Controllers::Restart(self.restart_timeout),
+            },
+        }
     }
 }
 

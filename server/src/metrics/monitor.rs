@@ -29,9 +29,9 @@ impl Monitor for StoreMonitor {
 
     fn dates(&self) -> MemberDates {
         let expiries = self.tls.iter().flat_map(|tls| tls.expiries());
-        let mut dates = MemberDates::default();
-        dates.last_backup_seconds = self.last_backup.newest();
-        dates.certificate_expiry_seconds = expiries.map(|(_, seconds)| seconds).min();
-        dates
+        MemberDates {
+            last_backup_seconds: self.last_backup.newest(),
+            certificate_expiry_seconds: expiries.map(|(_, seconds)| seconds).min(),
+        }
     }
 }

@@ -153,11 +153,11 @@ mod tests {
 
     #[test]
     fn the_largest_and_the_busiest_ranges_get_short_distinct_labels() {
-        let range = |number: u64| {
-            let mut range = RangeStats::default();
-            range.start = format!("\n{}{number:03}", "k".repeat(1000)).into();
-            (range.bytes, range.writes_per_second) = (number, 1000 - number);
-            range
+        let range = |number: u64| RangeStats {
+            start: format!("\n{}{number:03}", "k".repeat(1000)).into(),
+            bytes: number,
+            writes_per_second: 1000 - number,
+            ..Default::default()
         };
         let chosen = top(&(0..1000).map(range).collect::<Vec<_>>());
         assert!(chosen.iter().map(|range| range.bytes).eq((0..32).chain(968..1000)));

@@ -62,8 +62,7 @@ impl SpaceCollector {
     ) {
         loop {
             self.scraped.notified().await;
-            let mut query = UsageQuery::default();
-            query.limit = RESOURCES_MAX;
+            let query = UsageQuery { limit: RESOURCES_MAX, ..Default::default() };
             match measure(query).await {
                 Ok(usage) => {
                     *self.rows.lock() = rows(&usage);

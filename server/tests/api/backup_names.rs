@@ -49,8 +49,7 @@ async fn rejected(directory: &Path, file: pb::CheckpointFile) -> String {
         Client::connect(&ClientOptions { endpoints, ..ClientOptions::default() }).await.expect("connected");
     let mut catalogue = Catalogue::open(directory).expect("a directory");
     // The mock reports no quorum.
-    let mut how = SaveOptions::default();
-    how.allows_stale = true;
+    let how = SaveOptions { allows_stale: true, ..Default::default() };
     let saved =
         soon(save_cluster(&client, &ClientOptions::default(), &mut catalogue, &how, &mut |_| ())).await;
     saved.expect_err("no backup").to_string()

@@ -57,7 +57,6 @@ impl HomeEvaluator {
                 self.prefer_leader(group, member, notes)?;
                 notes.push(self.layout.place(Placed::AutomaticLeader(group)));
             }
-            action => unreachable!("`is_current` has accepted an unknown action: {action}"),
         }
         Ok(())
     }
@@ -88,7 +87,6 @@ impl HomeEvaluator {
                 RangeAction::Lead { group, .. } => self.io.applied.group(*group).is_some_and(|state| {
                     state.leader == 0 || self.io.applied.ranges().automatic.leaders.contains(group)
                 }),
-                action => unreachable!("an action has no preconditions: {action}"),
             }
     }
 

@@ -34,8 +34,7 @@ async fn sets_and_moves_are_reported() {
     store.remove_set(set).await.unwrap();
     sleep(OBSERVED_WITHIN).await;
 
-    let mut query = Query::default();
-    query.limit = raft::activity::ROWS_MAX;
+    let query = Query { limit: raft::activity::ROWS_MAX, ..Default::default() };
     let events = store.activity(&query).await.unwrap().events;
     let events = events.iter().filter(|event| ["set", "move"].contains(&event.kind.as_str()));
     let mut texts: Vec<_> = events.map(|event| event.text.as_str()).collect();

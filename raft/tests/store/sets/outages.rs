@@ -69,8 +69,7 @@ async fn a_move_to_a_dead_set_locks_nothing_under_any_home_leader() {
     cluster.open(5).await;
     until("the move ends", async || store.sets_without_figures().answer.moves.is_empty()).await;
     until("the set is available", async || store.unavailable_sets().is_empty()).await;
-    let mut query = raft::activity::Query::default();
-    query.limit = 100;
+    let query = raft::activity::Query { limit: 100, ..Default::default() };
     let events = store.activity(&query).await.unwrap().events;
     for text in ["replica set 1 is unavailable", "replica set 1 is available again"] {
         assert!(events.iter().any(|event| event.text == text), "{text}: {events:?}");

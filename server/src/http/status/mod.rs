@@ -129,14 +129,16 @@ async fn activity(
     State(context): State<Context>,
     Query(ActivityQuery { sort }): Query<ActivityQuery>,
 ) -> Result<Json<Value>, Failure> {
-    let mut query = raft::activity::Query::default();
-    query.limit = ROWS;
-    query.sort = match sort.as_deref() {
-        None | Some("requests") => Sort::Requests,
-        Some("writes") => Sort::Writes,
-        Some("reads") => Sort::Reads,
-        Some("bytes") => Sort::Bytes,
-        Some(_) => return Err(Failure::bad_request("sort must be requests, writes, reads or bytes")),
+    let query = raft::activity::Query {
+        limit: ROWS,
+        sort: match sort.as_deref() {
+            None | Some("requests") => Sort::Requests,
+            Some("writes") => Sort::Writes,
+            Some("reads") => Sort::Reads,
+            Some("bytes") => Sort::Bytes,
+            Some(_) => return Err(Failure::bad_request("sort must be requests, writes, reads or bytes")),
+        },
+        ..Default::default()
     };
     let mut report = json!(context.store.activity(&query).await?);
     make_readable(&mut report);

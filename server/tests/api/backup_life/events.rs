@@ -164,11 +164,12 @@ impl Life {
 
     fn options(&mut self) -> SaveOptions {
         self.maybe_step_clock();
-        let mut how = SaveOptions::default();
-        how.recipients = self.recipient.clone().map(|key| Recipients::load(&[key], &[]).unwrap());
-        how.is_clean = self.random.u32(..8) == 0;
-        how.wall_clock = Some(|| now_ms(&HOST_SKEW_MS));
-        how
+        SaveOptions {
+            recipients: self.recipient.clone().map(|key| Recipients::load(&[key], &[]).unwrap()),
+            is_clean: self.random.u32(..8) == 0,
+            wall_clock: Some(|| now_ms(&HOST_SKEW_MS)),
+            ..Default::default()
+        }
     }
 
     async fn save(
