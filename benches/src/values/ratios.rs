@@ -174,6 +174,24 @@ mod tests {
     }
 
     #[test]
+    fn keelson_stores_pods_in_at_most_22_percent_of_their_size() {
+        let compressor = engine::compression::Compressor::new(engine::CompressionOptions::enabled());
+        let generator = Generator::new(1);
+        for id in 0..3000 {
+            let pod = generator.value(Kind::Pod, id.into(), id % POD_VERSIONS);
+            assert!(compressor.compress(format!("/registry/pods/{id}").as_bytes(), &pod).is_some());
+            if let Some(trained) = compressor.train() {
+                compressor.set_dictionaries([trained.with_id(id).expect("it is valid").into()]);
+            }
+        }
+        let stats = compressor.stats();
+        assert!(
+            stats.stored_bytes * 100 <= stats.original_bytes * 20,
+            "keys and the index add 2 %: {stats:?}"
+        );
+    }
+
+    #[test]
     fn a_dictionary_has_not_seen_the_values_that_it_is_measured_on() {
         let pool =
             crate::load::payload::Values::new(1 << 20, 1).pick(&mut crate::load::payload::slot_random(1, 0));

@@ -1,7 +1,6 @@
 //! Compresses and decompresses single values with zstd, using one context per thread and direction.
 //!
-//! A zstd frame records its content size and its dictionary's zstd ID, and zstd verifies both. The frame has
-//! no checksum of its own.
+//! A zstd frame records its content size, which zstd verifies. The frame has no checksum of its own.
 
 use std::cell::RefCell;
 use std::io::Cursor;

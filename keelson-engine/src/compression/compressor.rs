@@ -12,9 +12,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::codec::{VALUE_BYTES_MIN, compress, looks_random};
-use super::dictionary::{CONTENT_BYTES_MAX, Dictionary};
+use super::dictionary::{CONTENT_BYTES_MAX, Dictionary, may_quote_values};
 use super::options::CompressionOptions;
-use super::prefix::prefix_of;
+use super::prefix::{directories, prefix_of};
 use super::prepared::Prepared;
 use super::sampler::Sampler;
 use super::training::Trained;
@@ -47,6 +47,15 @@ struct State {
     current: BTreeMap<Bytes, Arc<Dictionary>>,
     sampler: Sampler,
     stats: CompressorStats,
+}
+
+impl State {
+    /// The current dictionary with the longest prefix of `key`.
+    fn dictionary_of(&self, key: &[u8]) -> Option<Arc<Dictionary>> {
+        let shortest = prefix_of(key);
+        let mut prefixes = directories(key, shortest.len()).rev().chain([shortest]);
+        prefixes.find_map(|prefix| self.current.get(prefix)).cloned()
+    }
 }
 
 /// The counters of a [`Compressor`] since it was created.
@@ -111,8 +120,8 @@ impl Compressor {
         if !self.is_compressible(key, value) {
             return None;
         }
-        let prefix = prefix_of(key);
-        let dictionary = if may_read(prefix) { self.state.lock().current.get(prefix).cloned() } else { None };
+        let dictionary = self.state.lock().dictionary_of(key);
+        let dictionary = dictionary.filter(|dictionary| may_read(dictionary.prefix()));
         let mut frame = compress(value, dictionary.as_deref());
         frame.iter_mut().for_each(Vec::shrink_to_fit);
         Some(Prepared { value: value.clone(), dictionary: dictionary.map_or(0, |used| used.id()), frame })
@@ -133,8 +142,7 @@ impl Compressor {
         if !self.permits(key, value) || prepared.is_none() && looks_random(value) {
             return None;
         }
-        let prefix = prefix_of(key);
-        let dictionary = if may_read(prefix) { self.sample(prefix, value) } else { None };
+        let dictionary = self.sample(key, value, may_read);
         let id = dictionary.as_ref().map_or(0, |used| used.id());
         let (frame, is_reused) = match prepared {
             Some(prepared) if prepared.dictionary == id => (prepared.frame?, true),
@@ -161,8 +169,8 @@ impl Compressor {
         self.state.lock().current.values().cloned().collect()
     }
 
-    /// Trains a dictionary for a prefix whose sampling period has ended, which takes up to some tens of
-    /// milliseconds. `None` if there is no such prefix, or the result is no improvement.
+    /// Trains a dictionary for a prefix whose sampling period has ended, which takes up to about
+    /// 100 ms. `None` if there is no such prefix, or the result is no improvement.
     #[must_use]
     pub fn train(&self) -> Option<Trained> {
         if !self.is_training_due() {
@@ -174,7 +182,7 @@ impl Compressor {
             let due = state.sampler.take_complete(|period| period.saturating_mul(PERIOD_GROWTH).min(longest));
             self.is_training_due.store(state.sampler.is_due(), Ordering::Relaxed);
             let (prefix, samples) = due?;
-            let current = state.current.get(&prefix).cloned();
+            let current = state.dictionary_of(&prefix);
             (prefix, samples, current)
         };
         let exclusions = self.options.exclusions_of(&prefix);
@@ -201,6 +209,7 @@ impl Compressor {
         let of_prefix = kept.iter().filter(|kept| *kept.prefix() == trained.prefix).count();
         let kept_bytes: usize = kept.iter().map(|kept| kept.content_len()).sum();
         self.follows_options(&trained.prefix, trained.exclusions)
+            && !may_quote_values(&trained.content)
             && current == trained.supersedes
             && kept.len() < DICTIONARIES_MAX
             && kept_bytes + trained.content.len() <= DICTIONARIES_BYTES_MAX
@@ -208,10 +217,10 @@ impl Compressor {
     }
 
     /// Whether `dictionary` may stay current under this compressor's options. `false` if it may contain
-    /// values that the options exclude.
+    /// values that the options exclude, or text that is particular to one value.
     #[must_use]
     pub fn allows(&self, dictionary: &Dictionary) -> bool {
-        self.follows_options(dictionary.prefix(), dictionary.exclusions())
+        self.follows_options(dictionary.prefix(), dictionary.exclusions()) && !dictionary.may_quote_values()
     }
 
     /// Returns the byte counts before and after compression.
@@ -230,13 +239,23 @@ impl Compressor {
         self.options.is_enabled && self.options.exclusions_of(prefix) == exclusions
     }
 
-    /// Offers a value as a sample, and returns the current dictionary of its prefix.
-    fn sample(&self, prefix: &[u8], value: &[u8]) -> Option<Arc<Dictionary>> {
+    /// Offers a value as a sample, and returns the current dictionary of its key, if the writer `may_read` the
+    /// prefix.
+    fn sample(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        may_read: impl FnOnce(&[u8]) -> bool,
+    ) -> Option<Arc<Dictionary>> {
+        let current = self.state.lock().dictionary_of(key);
+        let prefix = current.as_ref().map_or_else(|| prefix_of(key), |current| current.prefix());
+        if !may_read(prefix) {
+            return None;
+        }
         let state = &mut *self.state.lock();
-        let current = state.current.get(prefix).cloned();
         // Training is less urgent if the prefix has a dictionary from before a restart, or from another member.
         let factor = if current.is_some() { PERIOD_GROWTH } else { 1 };
-        state.sampler.offer(prefix, value, self.options.training_bytes.saturating_mul(factor));
+        state.sampler.offer(prefix, (key, value), self.options.training_bytes.saturating_mul(factor));
         if state.sampler.is_due() {
             self.is_training_due.store(true, Ordering::Relaxed);
         }
@@ -253,10 +272,10 @@ mod tests {
         CompressionOptions { training_bytes: 32 << 10, ..CompressionOptions::enabled() }
     }
 
-    /// Writes objects until a dictionary is trained, or about 1 MiB.
-    fn trained(compressor: &Compressor, key: &str, kind: u64) -> Option<Trained> {
+    /// Writes objects to different keys until a dictionary is trained, or about 1 MiB.
+    fn trained(compressor: &Compressor, stem: &str, kind: u64) -> Option<Trained> {
         (0..1500).find_map(|number| {
-            let _ = compressor.compress(key.as_bytes(), &object_of_kind(kind, number));
+            let _ = compressor.compress(format!("{stem}{number}").as_bytes(), &object_of_kind(kind, number));
             compressor.train()
         })
     }
@@ -264,7 +283,7 @@ mod tests {
     #[test]
     fn a_dictionary_is_trained_for_its_prefix_and_replaced_only_by_a_better_one() {
         let compressor = Compressor::new(small());
-        let first = trained(&compressor, "/registry/pods/a/b", 0).unwrap();
+        let first = trained(&compressor, "/registry/pods/", 0).unwrap();
         assert_eq!((&first.prefix[..], first.supersedes), (&b"/registry/pods/"[..], None));
         assert!(compressor.accepts(&first, &[]));
         compressor.set_dictionaries([Arc::new(first.with_id(7).unwrap())]);
@@ -276,7 +295,68 @@ mod tests {
         assert!(frame.len() * 4 < value.len(), "{} of {}", frame.len(), value.len());
         assert_eq!(compressor.compress(b"/registry/events/c/d", &value).unwrap().1.dictionary(), 0);
 
-        assert_eq!(trained(&compressor, "/registry/pods/a/b", 1).unwrap().supersedes, Some(7));
+        assert_eq!(trained(&compressor, "/registry/pods/", 1).unwrap().supersedes, Some(7));
+    }
+
+    /// Writes 600 values, and makes each new dictionary current. Returns the compressor.
+    fn after(write: impl Fn(u64) -> (String, Vec<u8>)) -> Compressor {
+        let (compressor, mut all) = (Compressor::new(small()), Vec::new());
+        for (key, value) in (0..600).map(write) {
+            let _ = compressor.compress(key.as_bytes(), &value);
+            if let Some(trained) = compressor.train().filter(|trained| compressor.accepts(trained, &all)) {
+                all.push(Arc::new(trained.with_id(all.len() as u32 + 1).unwrap()));
+                compressor.set_dictionaries(all.clone());
+            }
+        }
+        compressor
+    }
+
+    fn password(seed: u64) -> Vec<u8> {
+        random(seed, 24).iter().map(|byte| b'A' + byte % 26).collect()
+    }
+
+    #[test]
+    fn a_dictionary_has_nothing_that_is_particular_to_one_key() {
+        // Every other write goes to the same key.
+        let key = |number: u64| number * (number % 2);
+        let compressor = after(|n| (format!("/a/b/{}", key(n)), [object(n), password(key(n))].concat()));
+        let [dictionary] = &compressor.dictionaries()[..] else { panic!("not one dictionary") };
+        for password in (0..600).map(password) {
+            let is_quoted = |part| dictionary.content().windows(6).any(|other| other == part);
+            assert!(!password.windows(6).any(is_quoted), "{}", password.escape_ascii());
+        }
+    }
+
+    #[test]
+    fn no_size_depends_on_whether_a_value_matches_another_tenants() {
+        for (prefix, tenants) in
+            [("/registry/configmaps/", 2), ("/registry/configmaps/", 6), ("/registry/services/specs/", 30)]
+        {
+            // Tenant 0 has a password in each value. Tenant 1 writes a guess, also while dictionaries are trained.
+            let guess = |n| [object(n), password(1)].concat();
+            let sizes = |secret: u64| {
+                let compressor = after(|n| {
+                    let seed = if n % tenants == 0 { secret } else { n % tenants };
+                    (format!("{prefix}{}/{n}", n % tenants), [object(n), password(seed)].concat())
+                });
+                let size = |tenant| {
+                    let (frame, used) =
+                        compressor.compress(format!("{prefix}{tenant}/x").as_bytes(), &guess(999))?;
+                    Some((frame.len(), used.dictionary() != 0))
+                };
+                [size("1"), size("new")]
+            };
+            assert_eq!(sizes(1), sizes(100), "{tenants} tenants");
+            assert!(sizes(1)[0].is_some_and(|(_, has_dictionary)| has_dictionary), "{tenants} tenants");
+        }
+    }
+
+    #[test]
+    fn a_dictionary_of_zstds_trainer_is_neither_added_nor_kept_current() {
+        let content = zstd::dict::from_samples(&Vec::from_iter((0..50).map(object)), 8 << 10).unwrap().into();
+        let quoting = Trained { prefix: "/a/b/".into(), supersedes: None, exclusions: 0, content };
+        let compressor = Compressor::new(small());
+        assert!(!compressor.accepts(&quoting, &[]) && !compressor.allows(&quoting.with_id(1).unwrap()));
     }
 
     #[test]
@@ -294,7 +374,7 @@ mod tests {
     #[test]
     fn a_prepared_frame_is_kept_only_if_compressing_again_would_give_it() {
         const POD: &str = "/registry/pods/a/b";
-        let first = trained(&Compressor::new(small()), POD, 0).unwrap();
+        let first = trained(&Compressor::new(small()), "/registry/pods/", 0).unwrap();
         let (value, other) = (Bytes::from(object(9999)), Bytes::from(object(9998)));
         for (key, written, ids, may_read, is_kept, why) in [
             (POD, &value, [1, 1], [true, true], true, "nothing has changed"),
@@ -321,7 +401,7 @@ mod tests {
     #[test]
     fn a_new_exclusion_disallows_the_dictionaries_that_it_concerns() {
         let dictionary =
-            trained(&Compressor::new(small()), "/registry/pods/a/b", 0).unwrap().with_id(1).unwrap();
+            trained(&Compressor::new(small()), "/registry/pods/", 0).unwrap().with_id(1).unwrap();
         for (options, want) in [
             (small(), true),
             (small().excluding("/registry/events/"), true),
@@ -341,9 +421,9 @@ mod tests {
         let own = copies(next.with_id(1).unwrap(), PER_PREFIX_MAX);
         assert!(compressor.accepts(&next, &own[1..]) && !compressor.accepts(&next, &own));
         let small = trained(&Compressor::new(small()), "/x/y/z", 0).unwrap();
-        let large = Trained { prefix: "/x/".into(), ..next.clone() };
-        for (other, count) in
-            [(small, DICTIONARIES_MAX), (large, DICTIONARIES_BYTES_MAX / next.content.len())]
+        let large =
+            Trained { prefix: "/x/".into(), content: vec![0; CONTENT_BYTES_MAX].into(), ..next.clone() };
+        for (other, count) in [(small, DICTIONARIES_MAX), (large, DICTIONARIES_BYTES_MAX / CONTENT_BYTES_MAX)]
         {
             let others = copies(other.with_id(2).unwrap(), count);
             assert!(

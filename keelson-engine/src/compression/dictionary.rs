@@ -5,7 +5,7 @@
 //! | id u32 | exclusions u32 | prefix_len varint | prefix | zstd dictionary |
 //! ```
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes};
 use zstd::zstd_safe::{CDict, DDict};
@@ -19,6 +19,9 @@ use crate::encoding::fields::{Fields, Reason};
 /// Maximum size of a zstd dictionary, bytes.
 pub(super) const CONTENT_BYTES_MAX: usize = 32 << 10;
 
+/// The first bytes of a dictionary that zstd has trained, as it did up to release 0.1.6.
+const ZSTD_MAGIC: [u8; 4] = 0xec30_a437_u32.to_le_bytes();
+
 /// Identifies a dictionary within a store or a cluster. IDs start at 1; 0 means no dictionary.
 pub type DictionaryId = u32;
 
@@ -31,7 +34,7 @@ pub struct Dictionary {
     prefix: Bytes,
     content: Bytes,
     encoded: Bytes,
-    for_decompression: DDict<'static>,
+    for_decompression: Arc<DDict<'static>>,
     /// The dictionary in zstd's prepared form for compression. Built lazily, since only a member that
     /// evaluates writes needs it.
     for_compression: OnceLock<Tables>,
@@ -69,10 +72,25 @@ impl Dictionary {
         &self.prefix
     }
 
-    /// The encoded dictionary, which [`Dictionary::decode`] accepts. It contains fragments of values.
+    /// The encoded dictionary, which [`Dictionary::decode`] accepts. It contains text that values have in common.
     #[must_use]
     pub fn encoded(&self) -> &Bytes {
         &self.encoded
+    }
+
+    /// Whether it may contain text that is particular to one value.
+    pub(crate) fn may_quote_values(&self) -> bool {
+        may_quote_values(&self.content)
+    }
+
+    /// A copy with another zstd dictionary; `None` if that is invalid.
+    pub(super) fn with_content(&self, content: &[u8]) -> Option<Dictionary> {
+        Dictionary::parse(Dictionary::encode(self.id, self.exclusions, &self.prefix, content).into()).ok()
+    }
+
+    /// Makes this copy decompress with the content of `whole`. A read that is under way may still need that.
+    pub(super) fn decompressing_like(self, whole: &Dictionary) -> Dictionary {
+        Dictionary { for_decompression: Arc::clone(&whole.for_decompression), ..self }
     }
 
     pub(super) fn content_len(&self) -> usize {
@@ -108,10 +126,16 @@ impl Dictionary {
         // zstd checks the entropy tables of the two directions separately.
         let for_decompression = DDict::try_create(&content)
             .filter(|_| CDict::try_create(&content, LEVEL).is_some())
+            .map(Arc::new)
             .ok_or("invalid zstd dictionary")?;
         let for_compression = OnceLock::new();
         Ok(Dictionary { id, exclusions, prefix, content, encoded, for_decompression, for_compression })
     }
+}
+
+/// Whether zstd has trained the dictionary `content`, and so copied parts of single values into it.
+pub(super) fn may_quote_values(content: &[u8]) -> bool {
+    content.starts_with(&ZSTD_MAGIC)
 }
 
 impl std::fmt::Debug for Dictionary {

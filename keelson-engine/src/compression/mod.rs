@@ -8,11 +8,12 @@
 //! READING ORDER
 //! 1. `options` selects the values to compress, and `prefix` decides which keys share a dictionary.
 //! 2. `dictionary` defines a dictionary and its encoding, and `codec` wraps zstd.
-//! 3. `training` samples recent values, and trains a dictionary from them. `sampler` keeps the samples of
-//!    all prefixes within one limit.
+//! 3. `training` samples recent values, and trains a dictionary from the text that they have in `common`.
+//!    `sampler` keeps the samples of all prefixes within one limit.
 //! 4. `compressor` compresses new values, also ahead of their writes (`prepared`), and `registry` holds the
 //!    dictionaries that reads need.
 //! 5. `stored` defines a value that has been read but not yet decompressed.
+//! 6. `trimming` erases the text of deleted values from a dictionary that has some.
 //!
 //! DICTIONARY LIFECYCLE. The owner of the engine decides each step but the last.
 //! | stage | new values use it | starts with |
@@ -25,6 +26,7 @@
 //! This module does not depend on raft, files or threads.
 
 mod codec;
+mod common;
 mod compressor;
 mod dictionary;
 #[cfg(test)]
@@ -37,6 +39,7 @@ mod sampler;
 mod stored;
 mod tables;
 mod training;
+mod trimming;
 
 pub use crate::types::Compression;
 pub use compressor::{Compressor, CompressorStats, DICTIONARIES_MAX};
@@ -46,3 +49,4 @@ pub use prepared::Prepared;
 pub(crate) use registry::{DictionaryHold, Registry};
 pub use stored::StoredValue;
 pub use training::Trained;
+pub(crate) use trimming::Usage;

@@ -1,10 +1,10 @@
-//! Maps a key to the prefix that selects its compression dictionary: its Kubernetes resource, or its first
-//! two path segments.
+//! Maps a key to the prefixes that can select its compression dictionary: its Kubernetes resource or its first
+//! two path segments, and the directories below that.
 
 /// Maximum length of a dictionary's key prefix, bytes.
 pub(super) const PREFIX_BYTES_MAX: usize = 256;
 
-/// The prefix that selects the dictionary for `key`: its first two path segments, with the trailing slash. If
+/// The shortest prefix that can select the dictionary for `key`: its first two path segments, with the trailing slash. If
 /// the second contains a dot, it is an API group, and the third is included too. Counting restarts at
 /// `registry`, since `--etcd-prefix` may put segments before it.
 pub(super) fn prefix_of(key: &[u8]) -> &[u8] {
@@ -20,6 +20,11 @@ pub(super) fn prefix_of(key: &[u8]) -> &[u8] {
         }
     }
     &key[..prefix_end]
+}
+
+/// The prefixes of `key` that end with a slash and are longer than `len` bytes, shortest first.
+pub(super) fn directories(key: &[u8], len: usize) -> impl DoubleEndedIterator<Item = &[u8]> {
+    (len..key.len().min(PREFIX_BYTES_MAX)).filter(|at| key[*at] == b'/').map(|at| &key[..=at])
 }
 
 /// Whether `secrets` is a path segment of `key`, other than the last.

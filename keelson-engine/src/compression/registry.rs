@@ -51,6 +51,15 @@ impl Registry {
         content.highest = content.highest.max(id);
     }
 
+    /// Replaces a live dictionary by a trimmed copy, which then has to be saved.
+    pub(crate) fn replace(&self, trimmed: Dictionary) {
+        let (mut content, id) = (self.content.write(), trimmed.id());
+        if let Some(live) = content.live.get_mut(&id).filter(|live| live.encoded() != trimmed.encoded()) {
+            *live = Arc::new(trimmed);
+            content.unsaved.insert(id);
+        }
+    }
+
     /// Marks a live dictionary as retired. Returns `false` if it is unknown or already retired.
     pub(crate) fn retire(&self, id: DictionaryId) -> bool {
         let mut content = self.content.write();

@@ -39,14 +39,10 @@ struct Sampled {
 
 impl Sampler {
     /// Offers a value as a sample. `period_bytes` is the length of the period if the prefix has none yet.
-    pub(super) fn offer(&mut self, prefix: &[u8], value: &[u8], period_bytes: u64) {
+    pub(super) fn offer(&mut self, prefix: &[u8], (key, value): (&[u8], &[u8]), period_bytes: u64) {
         self.offered += 1;
         if !self.by_prefix.contains_key(prefix) {
-            if self.by_prefix.len() >= PREFIXES_MAX {
-                self.evict(|_, _| true);
-            }
-            let sampled = Sampled { samples: Samples::new(period_bytes), written_at: self.offered };
-            self.by_prefix.insert(Bytes::copy_from_slice(prefix), sampled);
+            self.insert(Bytes::copy_from_slice(prefix), Samples::new(period_bytes));
         }
         while self.is_full() && !self.is_due {
             self.make_room(prefix);
@@ -56,7 +52,7 @@ impl Sampler {
         *written_at = self.offered;
         if !is_full {
             self.bytes -= samples.len();
-            samples.offer(value);
+            samples.offer(key, value);
             self.bytes += samples.len();
             self.is_due |= samples.is_complete();
         }
@@ -68,7 +64,7 @@ impl Sampler {
     }
 
     /// Takes the samples of a prefix whose period has ended. `next_period` gives the length of its next period
-    /// from that of the last.
+    /// from that of the last. The samples of its large directories stay, to be taken next.
     pub(super) fn take_complete(&mut self, next_period: impl FnOnce(u64) -> u64) -> Option<(Bytes, Samples)> {
         let mut complete = self.by_prefix.iter_mut().filter(|(_, sampled)| sampled.samples.is_complete());
         let first = complete.next();
@@ -76,7 +72,12 @@ impl Sampler {
         let (prefix, Sampled { samples, .. }) = first?;
         self.bytes -= samples.len();
         let next = Samples::new(next_period(samples.period_bytes));
-        Some((prefix.clone(), std::mem::replace(samples, next)))
+        let (prefix, samples) = (prefix.clone(), std::mem::replace(samples, next));
+        for (directory, samples) in samples.of_large_directories(&prefix) {
+            self.insert(directory, samples);
+            self.is_due = true;
+        }
+        Some((prefix, samples))
     }
 
     #[cfg(test)]
@@ -86,6 +87,15 @@ impl Sampler {
 
     fn is_full(&self) -> bool {
         self.bytes + SAMPLE_BYTES_MAX > BYTES_MAX
+    }
+
+    fn insert(&mut self, prefix: Bytes, samples: Samples) {
+        if self.by_prefix.len() >= PREFIXES_MAX {
+            self.evict(|_, _| true);
+        }
+        self.bytes += samples.len();
+        let replaced = self.by_prefix.insert(prefix, Sampled { samples, written_at: self.offered });
+        self.bytes -= replaced.map_or(0, |sampled| sampled.samples.len());
     }
 
     /// Makes some prefixes ready for training, or else evicts one other than `writing`.
@@ -124,7 +134,7 @@ mod tests {
     fn write(sampler: &mut Sampler, prefixes: impl Iterator<Item = usize>, len: usize) -> BTreeSet<Bytes> {
         let (value, mut trained) = (vec![0; len], BTreeSet::new());
         for prefix in prefixes {
-            sampler.offer(prefix.to_string().as_bytes(), &value, 256 << 10);
+            sampler.offer(prefix.to_string().as_bytes(), (b"", &value), 256 << 10);
             assert!(sampler.by_prefix.len() <= PREFIXES_MAX && sampler.bytes <= BYTES_MAX);
             while sampler.is_due() {
                 trained.extend(sampler.take_complete(|period| 8 * period).map(|(prefix, _)| prefix));
@@ -163,7 +173,7 @@ mod tests {
     fn sampling_pauses_while_training_is_behind() {
         let mut sampler = Sampler::default();
         for number in 0..20_000 {
-            sampler.offer(&[u8::try_from(number % 200).unwrap()], &[0; 2_000], 256 << 10);
+            sampler.offer(&[u8::try_from(number % 200).unwrap()], (b"", &[0; 2_000]), 256 << 10);
         }
         assert!(sampler.is_full() && sampler.bytes <= BYTES_MAX);
         assert_eq!(std::iter::from_fn(|| sampler.take_complete(|period| period)).count(), 200);

@@ -10,7 +10,7 @@
 
 mod digest;
 pub(crate) mod live;
-mod pages;
+pub(crate) mod pages;
 mod prefetch;
 mod record;
 pub(crate) mod rule;

@@ -159,7 +159,7 @@ impl HistoryPages {
 }
 
 /// Starts a scan of all versions of user keys up to main revision `to`, in key order.
-pub(super) fn everything(view: &View, to: i64) -> Result<MergedVersions> {
+pub(crate) fn everything(view: &View, to: i64) -> Result<MergedVersions> {
     let (window, all) = ((i64::MIN, to), KeyRange::all);
     let memtables = view.memtables();
     let mut sources: Vec<_> = memtables

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use engine::batch::Decoder;
 use engine::{Engine, Holder};
-use sorted::VecSet;
 use tokio::time::Instant;
 
 use super::router::Router;
@@ -111,6 +110,9 @@ impl Reclaimer<'_> {
                 Holder::Reader => "a snapshot, scrub or other long read uses their files; wait for its end",
                 Holder::Corruption => "a corrupt file cannot be rewritten; see `keelson check`",
                 Holder::DiskSpace => "the disk has no room to rewrite files; free space on it",
+                Holder::Dictionary => {
+                    "a compression dictionary of an earlier release is in use; upgrade all members"
+                }
                 _ => "a file is in use",
             };
             let is_in_log = matches!(holder, Holder::History | Holder::Replica);
@@ -123,13 +125,7 @@ impl Reclaimer<'_> {
             let reason = "a standby has its own files, and `defrag --cluster` skips it; defragment it at its own client URL";
             tracing::warn!(compacted, reason, standbys = %format_args!("{standbys:x?}"), "{REMAINS}");
         }
-        let dictionaries = self.engine.dictionaries();
-        let prefixes =
-            VecSet::from_iter(dictionaries.iter().map(|kept| String::from_utf8_lossy(kept.prefix())));
-        if !prefixes.is_empty() {
-            let reason = "compression dictionaries in use hold fragments of the values under their prefixes";
-            tracing::warn!(compacted, reason, ?prefixes, "{REMAINS}");
-        } else if holders.is_empty() && other_reasons.is_empty() && !leaves_standbys {
+        if holders.is_empty() && other_reasons.is_empty() && !leaves_standbys {
             tracing::info!(compacted, "defragmentation erased all compacted values");
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use engine::disk::Disk as _;
 use raft::Division;
 
-use crate::compression::{compressing, options, value, write};
+use crate::compression::{compressing, value, write};
 use crate::harness::cluster::Cluster;
 use crate::harness::division::{spread, three};
 use crate::harness::logs::warnings_of;
@@ -106,32 +106,18 @@ async fn a_defragmentation_frees_what_the_status_calls_reclaimable() {
     }
 }
 
-/// The steps of "Sensitive values" in docs/operate/compression.md.
 #[tokio::test(start_paused = true)]
-async fn the_manuals_recipe_removes_fragments_from_dictionaries() {
-    let mut cluster = compressing(Cluster::divided(3, &three())).await;
-    let fragment = &value(0)[200..232];
-    let overwrite_and_compact = async |cluster: &Cluster| {
-        cluster.store(1).delete_range(crate::harness::delete("b/0", "b/1")).await.unwrap();
-        cluster.store(1).compact(cluster.server(1).put("b/live", &"live ".repeat(99)).await).await.unwrap();
-    };
-    write(cluster.server(1), "b").await;
-    overwrite_and_compact(&cluster).await;
-    let report = defragment(&cluster, 1).await;
-    assert!(report.contains("dictionaries") && report.contains("\"b/\""), "{report}");
-    assert!(holds(&cluster, 1, fragment));
-
-    cluster.compression = options().excluding("b/0");
-    for id in 1..=3 {
-        cluster.kill(id).await;
-        cluster.open(id).await;
-        cluster.joined(id).await;
-    }
-    // The leader checks its dictionaries every second.
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    overwrite_and_compact(&cluster).await;
-    for id in 1..=3 {
-        assert_eq!(defragment(&cluster, id).await, "", "member {id}");
-        assert!(!holds(&cluster, id, fragment), "member {id}");
+async fn no_dictionary_keeps_a_part_of_a_deleted_value() {
+    for division in [Division::default(), three()] {
+        let cluster = compressing(Cluster::divided(3, &division)).await;
+        write(cluster.server(1), "b").await;
+        cluster.store(1).delete_range(crate::harness::delete("b/0", "b/099")).await.unwrap();
+        cluster.store(1).compact(cluster.server(1).put("later", "").await).await.unwrap();
+        for id in 1..=3 {
+            assert_eq!(defragment(&cluster, id).await, "", "member {id}");
+            assert_eq!(cluster.store(id).engine().dictionaries().len(), 1);
+            assert!((0..20).all(|number| !holds(&cluster, id, &value(number)[620..640])), "member {id}");
+            assert_eq!(cluster.server(id).get("b/099", 0).await.unwrap().value, value(99));
+        }
     }
 }

@@ -200,9 +200,8 @@ fn a_corrupt_or_missing_dictionary_is_named_and_a_running_store_rewrites_it() {
 /// `tests/golden/compressed` is a store with one dictionary, a table that uses it, and later entries in the
 /// log. `UPDATE_GOLDENFILES=1` writes it only if it is missing: a store that was once written must keep
 /// opening.
-#[test]
 #[allow(clippy::disallowed_methods, reason = "the fixture is in the repository")]
-fn the_golden_store_opens() {
+fn golden_store() -> MemoryDisk {
     let directory = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/compressed"));
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() && std::fs::create_dir(directory).is_ok() {
         let disk = MemoryDisk::new();
@@ -217,6 +216,12 @@ fn the_golden_store_opens() {
     for file in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
         disk.put_file(file.file_name().to_str().unwrap(), std::fs::read(file.path()).unwrap());
     }
+    disk
+}
+
+#[test]
+fn the_golden_store_opens() {
+    let disk = golden_store();
     assert_eq!(damages(&disk), [""; 0]);
     let listed = crate::check::dictionaries(&(Arc::new(disk.clone()) as Arc<dyn Disk>)).unwrap();
     assert_eq!((listed.len(), listed[0].id, listed[0].prefix.as_deref()), (1, 1, Some(&b"jobs/ready/"[..])));
@@ -229,4 +234,34 @@ fn the_golden_store_opens() {
             object(number.cast_unsigned())
         );
     }
+}
+
+#[test]
+fn an_erasure_trims_a_dictionary_that_quotes_values() {
+    let disk = golden_store();
+    // The parts of an object that no other has.
+    let own = |number| Vec::from_iter(object(number).chunks(115).map(|field| field[103..].to_vec()));
+    let quoted = |db: &Db| {
+        let file = disk.file_bytes(&dictionary_file(&disk, db)).unwrap();
+        (0..59).flat_map(own).filter(|part| file.windows(part.len()).any(|other| other == part)).count()
+    };
+    let db = open_compressed(disk.clone());
+    let (before, snapshot) = (dictionary_file(&disk, &db), db.snapshot());
+    for number in 0..19 {
+        db.delete(format!("jobs/ready/{number}")).unwrap();
+    }
+    compact_all(&db);
+    assert!(quoted(&db) > 0);
+
+    let erasure = db.sequencer().engine.erase().unwrap();
+    compact_all(&db);
+    assert_eq!((quoted(&db), dictionary_ids(&db)), (0, vec![1]));
+    assert_eq!(snapshot.get("jobs/ready/0").unwrap().unwrap(), object(40), "a reader is unaffected");
+    drop(snapshot);
+    settle(&db);
+    assert_eq!((erasure.holders(), disk.file_bytes(&before)), (Some([].into()), None));
+    drop(erasure);
+    drop(db);
+    assert_eq!(damages(&disk), [""; 0]);
+    assert_eq!(open(&disk).get("jobs/ready/19").unwrap().unwrap(), object(59));
 }

@@ -1,16 +1,63 @@
-//! Persists compression dictionaries, and decides when one can be dropped. Each dictionary is stored as the
+//! Persists compression dictionaries, trims them, and decides when one can be dropped. Each is stored as the
 //! only value of a run (a value file), which the manifest lists. So checkpoints, checksum scans and the
 //! cleanup of unlisted files need no special case for dictionaries.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::super::{Engine, Work};
 use super::{Maintenance, commit};
-use crate::compression::DictionaryId;
+use crate::compression::{Dictionary, DictionaryId, Usage};
 use crate::error::Result;
 use crate::manifest::{DictionaryRecord, Edit};
+use crate::mvcc::pages::everything;
 use crate::run::RunWriter;
 use crate::table::levels::Levels;
+use crate::table::versions::MergedVersions;
+use crate::values::Pin;
+
+/// Number of versions that one step of a [`Trimming`] scans.
+const STEP_VERSIONS: usize = 1024;
+
+/// A scan of all values that use a retired dictionary, after which the dictionary keeps only what they need.
+#[derive(Debug)]
+pub(super) struct Trimming {
+    dictionary: Arc<Dictionary>,
+    usage: Usage,
+    versions: MergedVersions,
+    _values: Pin,
+}
+
+impl Trimming {
+    /// `None` if the dictionary or the index is unreadable.
+    pub(super) fn start(engine: &Engine, dictionary: Arc<Dictionary>) -> Option<Self> {
+        let (_values, usage) = (engine.pin(), Usage::of(&dictionary)?);
+        let versions = engine.damages.noted(everything(&engine.view(), i64::MAX)).ok()?;
+        Some(Trimming { dictionary, usage, versions, _values })
+    }
+
+    pub(super) fn id(&self) -> DictionaryId {
+        self.dictionary.id()
+    }
+
+    /// Does a bounded part of the work, and returns whether that was the last. `None` if a value or the index is
+    /// unreadable.
+    pub(super) fn step(&mut self, engine: &Engine) -> Option<bool> {
+        for _ in 0..STEP_VERSIONS {
+            let Some((_, version)) = self.versions.peek() else {
+                engine.values.dictionaries.replace(self.usage.trim(&self.dictionary));
+                return Some(true);
+            };
+            if let Some(value) = &version.value
+                && value.compression().is_some_and(|it| it.dictionary() == self.dictionary.id())
+            {
+                self.usage.add(&engine.stored_value(value).ok()?, value.len())?;
+            }
+            engine.damages.noted(self.versions.advance()).ok()?;
+        }
+        Some(false)
+    }
+}
 
 /// Writes the next dictionary that lacks an intact file to a new run; `None` if all dictionaries are saved.
 pub(super) fn save(engine: &Engine, maintenance: &mut Maintenance) -> Result<Option<Work>> {

@@ -6,16 +6,20 @@
 //!    pointers to the other compacted values.
 //! 3. The live values are moved out of every older segment, and out of every run (value file) that contains
 //!    any dead data.
+//! 4. Each retired dictionary that may quote values is trimmed to what the remaining values need.
 //!
 //! An erasure finishes under any write load, because it only covers data up to a fixed revision, segment and
 //! run. Files are deleted, never overwritten, since a checkpoint may have a hard link to them. A segment
 //! whose log entries are still needed is kept, and the reason is reported as a [`Holder`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::super::Engine;
 use super::Maintenance;
+use super::dictionaries::Trimming;
 use super::reclaim::Marks;
+use crate::compression::{Dictionary, DictionaryId};
 use crate::error::{Error, Result};
 use crate::space::Occupied;
 use crate::table::choice::{Job, exhaustive};
@@ -41,6 +45,8 @@ pub enum Holder {
     Corruption,
     /// The disk has no room to rewrite files.
     DiskSpace,
+    /// A dictionary that may quote values is not retired yet.
+    Dictionary,
 }
 
 /// The bounds of an erasure, and its result so far.
@@ -53,6 +59,8 @@ pub(in super::super) struct Progress {
     /// The lowest run uid assigned after the erasure's table merges ended; `None` while they are still
     /// running.
     first_clean_run: Option<u64>,
+    /// The dictionaries that it has trimmed or given up on, and whether that succeeded.
+    trimmed: BTreeMap<DictionaryId, bool>,
     /// Why compacted values remained on disk when maintenance was last idle.
     pub(in super::super) holders: Option<BTreeSet<Holder>>,
 }
@@ -74,7 +82,8 @@ impl Engine {
         let mut progress = self.erasure.lock();
         assert!(progress.is_none(), "two erasures at once");
         let (compacted, last_segment) = (self.compacted(), self.log.stop_reuse());
-        *progress = Some(Progress { compacted, last_segment, first_clean_run: None, holders: None });
+        let trimmed = BTreeMap::new();
+        *progress = Some(Progress { compacted, last_segment, first_clean_run: None, trimmed, holders: None });
         Ok(Erasure(self))
     }
 }
@@ -127,6 +136,28 @@ pub(super) fn victims(engine: &Engine, files: &[Occupied], moved_max: u64) -> Re
     Ok(files.iter().filter(|file| progress.must_empty(file)).take_while(fits).map(|file| file.file).collect())
 }
 
+/// Does a step of trimming a dictionary, once the erasure's merges have ended; `false` if none is due.
+pub(super) fn trim_step(engine: &Engine, maintenance: &mut Maintenance) -> bool {
+    let trimming = maintenance.trimming.take();
+    let Some(progress) = engine.erasure.lock().clone().filter(|it| it.first_clean_run.is_some()) else {
+        return false;
+    };
+    let records = &maintenance.manifest.state().dictionaries;
+    let is_retired = |id| records.iter().any(|record| record.id == id && record.is_retired);
+    let Some(dictionary) = progress.untrimmed(engine).find(|it| is_retired(it.id())) else { return false };
+    let id = dictionary.id();
+    let trimming = trimming.filter(|it| it.id() == id).or_else(|| Trimming::start(engine, dictionary));
+    match trimming.and_then(|mut it| Some((it.step(engine)?, it))) {
+        Some((false, trimming)) => maintenance.trimming = Some(trimming),
+        ended => {
+            if let Some(progress) = &mut *engine.erasure.lock() {
+                progress.trimmed.insert(id, ended.is_some());
+            }
+        }
+    }
+    true
+}
+
 /// Makes the file deletions durable, and records why compacted values remain. Called when maintenance is
 /// idle.
 pub(super) fn report(engine: &Engine, maintenance: &Maintenance) -> Result<()> {
@@ -145,8 +176,9 @@ pub(super) fn report(engine: &Engine, maintenance: &Maintenance) -> Result<()> {
         (Holder::History, segments.iter().any(|segment| marks.need_here(segment))),
         (Holder::Replica, segments.iter().any(|segment| marks.may_be_lacked(segment))),
         (Holder::Reader, is_read || engine.log.has_released_files()),
-        (Holder::Corruption, is_corrupt),
+        (Holder::Corruption, is_corrupt || progress.trimmed.values().any(|is_trimmed| !is_trimmed)),
         (Holder::DiskSpace, lacks_space),
+        (Holder::Dictionary, !is_unfinished && progress.untrimmed(engine).next().is_some()),
     ];
     let holders = found.into_iter().filter_map(|(holder, holds)| holds.then_some(holder)).collect();
     // The flush is still to come, or the log was purged during this step.
@@ -158,6 +190,12 @@ pub(super) fn report(engine: &Engine, maintenance: &Maintenance) -> Result<()> {
 }
 
 impl Progress {
+    /// The dictionaries that may quote values, and that this erasure has not tried to trim.
+    fn untrimmed(&self, engine: &Engine) -> impl Iterator<Item = Arc<Dictionary>> {
+        let all = engine.dictionaries().into_iter();
+        all.filter(|it| it.may_quote_values() && !self.trimmed.contains_key(&it.id()))
+    }
+
     fn must_empty(&self, file: &Occupied) -> bool {
         match file.file.as_run() {
             Some(uid) => file.live < file.bytes && Some(u64::from(uid)) < self.first_clean_run,

@@ -69,6 +69,8 @@ pub(super) struct Maintenance {
     staging: Option<VictimStaging>,
     /// The staged values of the tables that no merge has taken yet.
     staged: Option<Windows<WindowStart>>,
+    /// Set while an erasure trims a dictionary.
+    trimming: Option<dictionaries::Trimming>,
     /// Tables that are no longer in the current view. Their files are removed once no reader holds them and no manifest write has an
     /// unknown outcome.
     retired: Vec<Arc<Table>>,
@@ -107,6 +109,7 @@ impl Maintenance {
             victims: Arc::default(),
             staging: None,
             staged: None,
+            trimming: None,
             retired: Vec::new(),
             descended: Vec::new(),
             retired_runs: Vec::new(),
@@ -162,7 +165,7 @@ impl Engine {
     /// Aborts the flush and the merge in progress, and removes all tables and runs that the manifest no longer needs.
     pub(crate) fn stop_maintenance(&self) -> Result<()> {
         let maintenance = &mut *self.maintenance.lock();
-        (maintenance.staging, maintenance.staged) = (None, None);
+        (maintenance.staging, maintenance.staged, maintenance.trimming) = (None, None, None);
         let merge = maintenance.merge.take().map(|it| it.merge);
         maintenance.flush.take().into_iter().chain(merge).for_each(|merge| merge.abort(&*self.disk));
         if maintenance.manifest.is_settled() { remove_files(self, maintenance) } else { Ok(()) }
@@ -215,6 +218,9 @@ fn work(engine: &Engine, maintenance: &mut Maintenance, budget: u64) -> Result<W
         return work;
     }
     if engine.scan_readers_step()? || engine.log.prepare_step(budget)? {
+        return Ok(Work::More);
+    }
+    if erase::trim_step(engine, maintenance) {
         return Ok(Work::More);
     }
     if engine.frozen.lock().is_none() {

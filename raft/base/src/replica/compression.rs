@@ -101,7 +101,7 @@ impl ValueCompression {
         Ok(())
     }
 
-    /// Trains a dictionary if that is due, which blocks for up to some tens of milliseconds. Returns whether the
+    /// Trains a dictionary if that is due, which blocks for up to about 100 ms. Returns whether the
     /// next call may train another.
     pub fn train(&self) -> bool {
         if self.trained.lock().len() >= TRAINED_MAX {
