@@ -39,6 +39,7 @@ mod transfer;
 mod value_batch;
 mod value_cache;
 mod value_read;
+mod zeroing;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -81,6 +82,7 @@ pub use scrub::{ReadBack, ScrubStep};
 pub use survey::{BlockId, BlockSummary, KeptVersion, MemtableCursor, Survey};
 pub(crate) use tombstones::TombstoneHold;
 pub(crate) use value_batch::ValueBatch;
+pub use zeroing::{LiveValues, Zeros};
 
 /// Maximum number of memtables that await a flush. Every read searches each of them.
 const WAITING_MAX: usize = 8;

@@ -83,8 +83,8 @@ pub use self::{
     disk::sharing::CheckpointFile,
     engine::{
         BlockId, BlockSummary, Engine, Erasure, HeldCheckpoint, Holder, Image, IndexHole, KeptVersion,
-        LostValue, LostValues, MemtableCursor, MissingFiles, Opened, Place, ReadBack, Remains, Saving,
-        Scavenged, ScavengedIndex, ScavengedValues, ScrubStep, Survey,
+        LiveValues, LostValue, LostValues, MemtableCursor, MissingFiles, Opened, Place, ReadBack, Remains,
+        Saving, Scavenged, ScavengedIndex, ScavengedValues, ScrubStep, Survey, Zeros,
     },
     file_names::is_store_file,
     mvcc::{Digest, HistoryPages, PageStep, PastVersion},

@@ -15,7 +15,7 @@ use crate::disk::sharing::{CheckpointFile, Unlinked, copy, try_link};
 use crate::disk::{Disk, File};
 use crate::error::{Error, Result};
 use crate::file_names::is_store_file;
-use crate::log::{HeldSegments, Log};
+use crate::log::{GroupId, HeldSegments, Log};
 use crate::manifest::{Manifest, State};
 use crate::run::Run;
 use crate::table::levels::Levels;
@@ -32,6 +32,10 @@ pub struct HeldCheckpoint {
     /// Delays the removal of the tables and runs that could not be linked. A file that is removed while in
     /// use must keep its descriptor open.
     retained: (Levels, Vec<Arc<Run>>),
+    /// The content of the checkpoint's manifest.
+    pub(super) state: State,
+    /// The raft groups that had been retired.
+    ended_groups: Vec<GroupId>,
 }
 
 impl HeldCheckpoint {
@@ -50,6 +54,18 @@ impl HeldCheckpoint {
             Some(file) => Ok(Arc::clone(file)),
             None => self.directory.open_sealed(name).map_err(|error| Error::io(name, &error)),
         }
+    }
+
+    /// The checkpoint's compaction revision; 0 if there was no compaction.
+    #[must_use]
+    pub fn compacted(&self) -> i64 {
+        self.state.compacted
+    }
+
+    /// Whether the checkpoint's tables have the changes of a group's log entry.
+    pub(super) fn is_flushed(&self, (group, index): (GroupId, u64)) -> bool {
+        let flushed = self.state.applied.groups.get(&group);
+        flushed.map_or_else(|| self.ended_groups.contains(&group), |flushed| index <= *flushed)
     }
 
     fn copy_unlinked(&self) -> Result<()> {
@@ -99,13 +115,15 @@ impl Engine {
             unlinked: Unlinked::new(),
             segments: HeldSegments::default(),
             retained: Default::default(),
+            state: State::default(),
+            ended_groups: self.log.ended_groups(),
         };
         let made = self.share(&mut held, path).and_then(|state| {
             before_manifest(&held)?;
             // Makes the names durable, too.
             Log::create(&*directory)?;
             Manifest::copy(&*directory, &state)?;
-            Ok(HeldCheckpoint { files: Self::add_own(&*directory, held.files)?, ..held })
+            Ok(HeldCheckpoint { files: Self::add_own(&*directory, held.files)?, state, ..held })
         });
         if made.is_err() {
             for name in directory.list().map_err(failed)?.iter().filter(|name| is_store_file(name)) {
@@ -128,7 +146,7 @@ impl Engine {
             .iter()
             .map(|table| (crate::table::writer::file_name(table.uid), table.len, table.crc));
         let runs = state.runs.iter().map(|run| (crate::run::file_name(run.uid), run.len, run.crc));
-        let HeldCheckpoint { directory, files, unlinked, segments, retained } = held;
+        let HeldCheckpoint { directory, files, unlinked, segments, retained, .. } = held;
         for (name, bytes, crc) in tables.chain(runs) {
             let failed = |error| Error::io(&name, &error);
             if !try_link(&*self.disk, &name, path).map_err(failed)? {

@@ -6,7 +6,7 @@
 
 use super::checkpoint::{CheckpointSegment, LogCheckpoint};
 use super::footer;
-use super::format::{HEADER_PAGE, SegmentHeader};
+use super::format::{HEADER_PAGE, RECORD_HEAD, SegmentHeader};
 use super::index::{Index, Place, Run, Summary};
 use super::pool::PoolFile;
 use super::recover::{judge, read_footer};
@@ -196,8 +196,39 @@ impl ListedSegment {
         super::pool::file_name(self.listed.slot)
     }
 
+    pub(crate) fn uid(&self) -> u32 {
+        self.listed.uid
+    }
+
     /// Reads the frames of `file` up to the first corruption, which goes to `found`.
     pub(crate) fn verify(&self, file: Arc<dyn File>, found: &mut Vec<Error>) -> Result<()> {
+        let segment = self.open(file)?;
+        let mut scan = SegmentScan::new(&segment, self.known);
+        while !scan.step(segment.place.len, found)? && found.is_empty() {}
+        Ok(())
+    }
+
+    /// Passes the entries of `file` to `visit`, up to the first corrupt frame: the group and index of each, the
+    /// offset of its body, and the body.
+    pub(crate) fn entries(
+        &self,
+        file: Arc<dyn File>,
+        mut visit: impl FnMut((GroupId, u64), u64, &[u8]),
+    ) -> Result<()> {
+        let FoundSegment { place, header, .. } = self.open(file)?;
+        let scanned = scan::frames(&place, &header, |_, record| {
+            if record.head.kind.is_entry() {
+                visit(
+                    (record.head.group, record.head.index),
+                    record.offset + RECORD_HEAD as u64,
+                    record.body,
+                );
+            }
+        });
+        scanned.map(drop)
+    }
+
+    fn open(&self, file: Arc<dyn File>) -> Result<FoundSegment> {
         let (name, CheckpointSegment { uid, slot, incarnation, .. }) = (self.name(), self.listed.clone());
         let len = file.len().map_err(|error| Error::io(&name, &error))?;
         let place = PoolFile { slot, name, file, len, synced_len: 0, name_durable: false, is_blank: false };
@@ -205,9 +236,7 @@ impl ListedSegment {
         if (segment.header.uid, segment.header.incarnation) != (uid, incarnation) {
             return Err(corrupt(&segment.place, 0, "file holds another segment"));
         }
-        let mut scan = SegmentScan::new(&segment, self.known);
-        while !scan.step(len, found)? && found.is_empty() {}
-        Ok(())
+        Ok(segment)
     }
 }
 

@@ -165,6 +165,18 @@ impl RunScan {
         self.position
     }
 
+    /// Passes each block to `visit`, with its offset, without verifying it.
+    ///
+    /// # Errors
+    /// [`Error::Io`].
+    pub(crate) fn blocks(mut self, mut visit: impl FnMut(u64, &[u8])) -> Result<()> {
+        for block in self.blocks {
+            visit(self.position, &self.run.read(self.position, block.len as usize)?);
+            self.position += u64::from(block.len);
+        }
+        Ok(())
+    }
+
     /// Verifies about `budget` bytes of blocks, and adds errors to `found`. Returns `true` at the end.
     pub(crate) fn step(&mut self, budget: u64, found: &mut Vec<Error>) -> bool {
         let end = self.position.saturating_add(budget);

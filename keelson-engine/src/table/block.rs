@@ -220,6 +220,11 @@ impl Block {
         self.n_intervals
     }
 
+    /// The encoded block.
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// Bytes of the block.
     pub(crate) fn len(&self) -> usize {
         self.bytes.len()

@@ -82,6 +82,14 @@ impl Store {
         self.flush_for_backup_boxed().await
     }
 
+    /// Gives a serial to a checkpoint that was just made, and whose compacted values a backup leaves out. `first`
+    /// is the random serial at which this process starts. Returns the ranges, with both ends, of the serials of
+    /// this store's checkpoints; the new serial ends the last one. Blocks on the disk.
+    #[must_use]
+    pub fn next_backup_serial(&self, first: u32) -> Vec<(u32, u32)> {
+        self.parts.files.next_backup_serial(first)
+    }
+
     fn flush_for_backup_boxed(&self) -> Boxed<'_, Result<bool>> {
         boxed(async move {
             let reclaimer = self.reclaimer();

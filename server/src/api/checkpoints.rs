@@ -4,7 +4,7 @@
 //! a subdirectory of the data directory, and sends them at the client's pace. Immutable files are named by
 //! their content, so a client can skip those that it has. The member keeps serving, but the checkpoint's
 //! files are not reused or freed until the call ends. On a volume without hard links, the engine keeps the
-//! files open instead.
+//! files open instead. A client can request a file with its compacted values zeroed; see [`ZEROED`].
 //!
 //! With several replica sets, a member has only some of the keys. It then serves only a client that names its
 //! set in the metadata [`WANTED_SET`]. Other requests are rejected, and the error's metadata [`SETS`] lists
@@ -13,12 +13,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use engine::check::FileVerifier;
 use engine::disk::ShadowDisk;
-use engine::{CheckpointFile, HeldCheckpoint, Place};
+use engine::{CheckpointFile, HeldCheckpoint, LiveValues, Place, Zeros};
 use raft::Store;
 use raft::sets::{FIRST_SET, SetId, SetStatus};
 use sorted::VecMap;
@@ -30,6 +30,7 @@ use crate::data_dir::{CHECKPOINT, remove_checkpoint};
 use crate::protocol::error::{Refusal, status};
 use crate::protocol::pb::etcdserverpb::ResponseHeader;
 use crate::protocol::pb::keelsonpb as pb;
+use crate::util::clock;
 
 /// The request metadata key that gives the number of the replica set to checkpoint.
 pub(crate) const WANTED_SET: &str = "keelson-replica-set";
@@ -47,6 +48,9 @@ pub(crate) const IS_CONFIRMED: &str = "/confirmed";
 /// The suffix that a client appends to a file's name to query whether the file passes the store's own
 /// checksums.
 pub(crate) const IS_INTACT: &str = "/intact";
+/// The suffix that a client appends to a file's name to get it with its compacted values zeroed. Its length and
+/// checksum stay the same. A member supports that if its first response has `serials`.
+pub(crate) const ZEROED: &str = "/zeroed";
 /// How long a checkpoint request waits for the previous checkpoint to be removed, which happens after that
 /// one's client has left.
 const TURN_WAIT: Duration = Duration::from_secs(30);
@@ -103,9 +107,11 @@ impl Checkpoints {
     pub(crate) fn new(data_dir: PathBuf) -> (Checkpoints, impl Future<Output = ()> + Send + 'static) {
         let (jobs, mut waiting) = mpsc::channel::<Job>(1);
         let folder = data_dir.join(CHECKPOINT);
+        // Leaves room to count up.
+        let first_serial = clock::seed() as u32 >> 1;
         let keeper = async move {
             while let Some(mut job) = waiting.recv().await {
-                let served = serve(&mut job, &folder).await;
+                let served = serve(&mut job, &folder, first_serial).await;
                 remove_checkpoint(&folder);
                 if let Err(status) = served {
                     // A client that has disconnected or stopped reading must not block the next one forever.
@@ -164,7 +170,7 @@ fn check_set(store: &Store, wanted: Option<SetId>) -> Result<(), Status> {
 
 /// Creates the checkpoint in `folder` and sends the requested files, until the client finishes or
 /// disconnects.
-async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
+async fn serve(job: &mut Job, folder: &Path, first_serial: u32) -> Result<(), Status> {
     if job.asked().await?.is_none() {
         return Ok(());
     }
@@ -182,15 +188,19 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
         bytes: *bytes,
         content: content.clone().unwrap_or_default(),
     });
+    let serials =
+        if checkpoint.compacted() > 0 { job.store.next_backup_serial(first_serial) } else { Vec::new() };
     let first = pb::CheckpointResponse {
         header: job.header.take(),
         files: told.collect(),
+        serials: serials.into_iter().map(|(first, last)| pb::Serials { first, last }).collect(),
         ..pb::CheckpointResponse::default()
     };
     if !send_unless_stalled(&job.answers, Ok(first)).await {
         return Ok(());
     }
     let mut verification = Verification::new(&checkpoint).map_err(|error| failed(&error))?;
+    let live = OnceLock::new();
     loop {
         let Some(pb::CheckpointRequest { file: wanted }) = job.asked().await? else { return Ok(()) };
         let flag = match wanted.strip_suffix(IS_INTACT).and_then(|name| find(files, name)) {
@@ -209,19 +219,26 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
             }
             continue;
         }
-        let (file, range) = find(files, &wanted)
+        let zeroed = wanted.strip_suffix(ZEROED);
+        let wanted = zeroed.unwrap_or(&wanted);
+        let (file, range) = find(files, wanted)
             .ok_or_else(|| Status::not_found(format!("keelson: checkpoint has no file {wanted:?}")))?;
         let source = checkpoint.open(&file.name).map_err(|error| failed(&error))?;
+        let zeros = match zeroed {
+            Some(_) => zeros(live.get_or_init(|| LiveValues::of(&checkpoint)), &file.name, &job.store)?,
+            None => Zeros::default(),
+        };
         let (mut at, mut crc) = (range.start, crc32fast::Hasher::new());
         loop {
             let len = PART_BYTES.min(range.end - at);
             let mut data = vec![0; usize::try_from(len).expect("a part")];
             source.read_at(at, &mut data).map_err(|error| failed(&error))?;
+            zeros.apply(at, &mut data);
             at += len;
             crc.update(&data);
             let ends = at == range.end;
             let crc = if ends {
-                verification.crcs.get(&wanted).copied().unwrap_or(crc.clone().finalize())
+                verification.crcs.get(wanted).copied().unwrap_or(crc.clone().finalize())
             } else {
                 0
             };
@@ -234,6 +251,19 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
             }
         }
     }
+}
+
+/// Finds the compacted values in the file `name`. If corruption prevents that, it finds none, since the backup
+/// may still be usable, and requests a repair from `store`.
+fn zeros(live: &engine::Result<LiveValues<'_>>, name: &str, store: &Store) -> Result<Zeros, Status> {
+    live.as_ref().map_err(Clone::clone).and_then(|live| live.zeros(name)).or_else(|error| {
+        store.heal(&error.clone().into());
+        if !error.is_corruption() {
+            return Err(failed(&error));
+        }
+        tracing::warn!(file = name, %error, "failed to zero the compacted values in a backup's file");
+        Ok(Zeros::default())
+    })
 }
 
 /// Verifies the files of one checkpoint.

@@ -4,7 +4,8 @@ use engine::disk::{DirDisk, PermissionWarning};
 
 /// The files of a member's data directory other than the engine's. Small files are replaced through
 /// `NAME.new`.
-const MEMBER_FILES: [&str; 15] = [
+const MEMBER_FILES: [&str; 16] = [
+    "BACKUP-SERIALS",
     "IDENTITY",
     "PEERS",
     "COMMITTED",

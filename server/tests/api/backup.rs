@@ -149,6 +149,63 @@ fn every_moment_since_the_compaction_comes_back_and_only_new_files_are_copied() 
     }
 }
 
+/// Whether a file in `folder` contains `text`.
+fn holds(folder: &Path, text: &str) -> bool {
+    let mut files = std::fs::read_dir(folder).expect("there").map(|entry| entry.expect("read").path());
+    files.any(|path| String::from_utf8_lossy(&std::fs::read(path).expect("read")).contains(text))
+}
+
+#[test]
+fn a_value_that_is_compacted_before_its_file_is_first_copied_is_left_out() {
+    let (folder, snapshot) =
+        (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("another"));
+    let copy_files = |from: &Path, to: &Path| {
+        let files = |dir| std::fs::read_dir(dir).expect("there").map(|entry| entry.expect("read").path());
+        files(to).for_each(|path| std::fs::remove_file(path).expect("removed"));
+        for path in files(from).filter(|path| path.is_file()) {
+            std::fs::copy(&path, to.join(path.file_name().expect("a name"))).expect("copied");
+        }
+    };
+    let (dir, mut moments) = (tempfile::tempdir().expect("a directory"), Vec::new());
+    let settings = small(dir.path());
+    let data_dir = settings.data_dir.clone();
+    served_with(settings, dir, async |running| {
+        grant(running).await;
+        for (key, value) in [("short", "hunter2".to_owned()), ("long", "hunter2".repeat(50))] {
+            put(&running.client, key, value).await;
+        }
+        write(running, 200).await;
+        // Ends the segment that has the passwords.
+        backup(running, snapshot.path()).await;
+        running.end().await;
+        copy_files(&data_dir, snapshot.path());
+        running.start().await;
+
+        put(&running.client, "short", "").await;
+        compact(running, put(&running.client, "long", "").await).await;
+        let first = backup(running, folder.path()).await;
+        assert!(holds(snapshot.path(), "hunter2") && !holds(folder.path(), "hunter2"));
+        moments.push((At::Revision(205), (205, hash(running, 205).await.0)));
+        running.restart().await;
+        compact(running, write(running, 3).await).await;
+        let second = backup(running, folder.path()).await;
+        assert!(second.copied_bytes * 5 < first.copied_bytes, "{second:?} shares files with {first:?}");
+        assert!(!holds(folder.path(), "hunter2"));
+        moments.push((At::Revision(208), (208, hash(running, 208).await.0)));
+
+        // After a rollback to a disk snapshot, the passwords are live again.
+        running.end().await;
+        copy_files(snapshot.path(), &data_dir);
+        running.start().await;
+        compact(running, write(running, 20).await).await;
+        backup(running, folder.path()).await;
+        moments.push((At::Newest, (223, hash(running, 223).await.0)));
+    });
+    for (at, want) in moments {
+        check(folder.path(), at, want);
+    }
+}
+
 #[test]
 fn a_backup_that_was_cut_off_is_none_and_the_next_one_goes_on() {
     let folder = tempfile::tempdir().expect("a directory");

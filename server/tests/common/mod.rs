@@ -145,6 +145,11 @@ impl Running {
     /// Stops the server cleanly, and restarts it on the same data and client port.
     pub async fn restart(&mut self) {
         self.end().await;
+        self.start().await;
+    }
+
+    /// Starts the stopped server on the same data and client port.
+    pub async fn start(&mut self) {
         let mut settings = settings(self.dir.path());
         settings.listen.client = vec![ListenUrl::tcp("127.0.0.1", self.client.port())];
         if let Some(peers) = &self.peers {

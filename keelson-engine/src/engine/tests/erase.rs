@@ -1,11 +1,11 @@
-//! After an erasure, a search of the files finds no compacted value.
+//! After an erasure, a search of the files finds no compacted value. Nor does one of a zeroed copy.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::world::{World, options};
 use crate::disk::{Disk as _, MemoryDisk};
-use crate::engine::{Engine, Holder, Work};
+use crate::engine::{Engine, Holder, LiveValues, Work};
 use crate::table::KeyRange;
 
 /// A store with dead values in tables, runs, live segments and spare files. The first revision is above the
@@ -84,6 +84,40 @@ fn no_compacted_value_stays_once_readers_have_ended() {
         (Some(vec![]), 0),
         "nothing is dead"
     );
+}
+
+#[test]
+fn a_zeroed_copy_has_the_checksums_and_no_compacted_value() {
+    for history in [0, 5] {
+        let mut world = used();
+        for len in [60, 5000, 60, 5000, 60, 5000, 60, 5000] {
+            world.batch(&[vec![(u16::from(len == 60), Some(len))]]);
+        }
+        world.compact(world.model.revision - history);
+        flush(&mut world);
+        // Only the log has these.
+        world.batch(&[vec![(62, Some(60)), (63, Some(5000))]]);
+        let checkpoint = world.engine.hold_checkpoint("checkpoint".as_ref()).unwrap();
+        let (live, copy) = (LiveValues::of(&checkpoint).unwrap(), MemoryDisk::new());
+        for file in checkpoint.files() {
+            let mut bytes = vec![0; file.bytes as usize];
+            checkpoint.open(&file.name).unwrap().read_at(0, &mut bytes).unwrap();
+            let (crc, zeros) = (crc32fast::hash(&bytes), live.zeros(&file.name).unwrap());
+            (0..).step_by(7).zip(bytes.chunks_mut(7)).for_each(|(at, chunk)| zeros.apply(at, chunk));
+            assert_eq!(crc32fast::hash(&bytes), crc, "{}", file.name);
+            copy.put_file(&file.name, bytes);
+        }
+        let verifier = crate::check::FileVerifier::open(Arc::new(copy.clone())).unwrap();
+        for name in copy.list().unwrap() {
+            verifier.verify(&name, copy.open(&name).unwrap()).unwrap();
+        }
+        let restored = world.recovered(copy, world.index);
+        assert!(dead_values(&world).len() > 20);
+        assert_eq!(dead_values(&restored), BTreeSet::new());
+        for revision in world.model.compacted..=world.model.revision {
+            restored.check(&KeyRange::all(), revision, usize::MAX);
+        }
+    }
 }
 
 #[test]

@@ -4,8 +4,17 @@
 //! a store removes only the names listed here.
 
 /// This crate's files. Each is written with the suffix `.new` first.
-const METADATA: [&str; 8] =
-    ["COMMITTED", "IDENTITY", "JOINING", "KEEPING", "KEPT", "LINEAGE", "PEERS", "REBUILD"];
+const METADATA: [&str; 9] = [
+    super::serials::FILE,
+    "COMMITTED",
+    "IDENTITY",
+    "JOINING",
+    "KEEPING",
+    "KEPT",
+    "LINEAGE",
+    "PEERS",
+    "REBUILD",
+];
 
 /// The suffix of the files that the conversion of format 1 writes beside the old store.
 pub const STAGED_SUFFIX: &str = ".staged";

@@ -69,6 +69,11 @@ impl MemberFiles {
         }
     }
 
+    /// Records the next serial in the file `BACKUP-SERIALS`, and returns all serials.
+    pub fn next_backup_serial(&self, first: u32) -> Vec<(u32, u32)> {
+        super::serials::next(&*self.disk, first)
+    }
+
     /// Registers an existing [`sealed_json`] file of the store's owner for verification and repair. Does
     /// nothing if the file does not exist.
     pub fn adopt(&self, name: &str) -> Result<()> {

@@ -8,6 +8,7 @@
 //! * `keeping` records the members that rely on this member's store.
 //! * `lineage` records the cluster that this member left after a lost quorum.
 //! * `commit_file` records the last known commit position.
+//! * `serials` records the checkpoints that backups have copied.
 //! * `member_files` verifies and repairs the metadata files. Most of them have the checksummed format of
 //!   [`sealed_json`].
 //! * `files` recognizes the store's files by name.
@@ -22,6 +23,7 @@ mod lineage;
 mod member_files;
 mod met;
 pub mod sealed_json;
+mod serials;
 mod versions;
 
 pub use commit_file::{CommitFile, FILE as COMMIT_FILE};

@@ -23,6 +23,7 @@ use super::sharing::{Lists, Named, share_encrypted, share_plain};
 use super::source::{Source, close, invalid};
 use super::staging::Staging;
 use super::{BackupError, Result, SaveOptions, clean, remote};
+use crate::api::checkpoints::ZEROED;
 
 /// Why a copy has failed.
 pub(super) enum CopyError {
@@ -182,9 +183,10 @@ impl Copier<'_> {
         let meter = Meter::new(wanted.iter().flatten().map(|file| file.remote.bytes), how.rate, self.told);
         let copy = async |(mut source, files): (Source, Vec<Named>)| -> Result<Vec<Stored>> {
             let mut done = Vec::new();
-            for Named { remote, name, stored } in files {
+            for Named { remote, name, stored, is_zeroed } in files {
+                let request = remote.name + if is_zeroed { ZEROED } else { "" };
                 let mut output = Output::create(catalogue, &stored, how.recipients.as_ref())?;
-                source.download(&remote.name, remote.bytes, Some(&meter), |data| output.write(data)).await?;
+                source.download(&request, remote.bytes, Some(&meter), |data| output.write(data)).await?;
                 done.push(output.finish(&name)?);
             }
             close([source]).await;

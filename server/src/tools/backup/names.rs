@@ -20,6 +20,8 @@ pub(super) const RECEIPT: &str = ".verified";
 pub(super) const ENCRYPTED: &str = "encrypted-";
 /// The time format in file names.
 pub(super) const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
+/// Number of decimal digits of a checkpoint's serial in a file name.
+pub(super) const SERIAL_DIGITS: usize = 10;
 /// Longest name of a member's file, bytes; leaves room for a time before it and [`PART`] after it.
 const MEMBER_NAME_BYTES_MAX: usize = 200;
 
@@ -113,6 +115,14 @@ pub(super) fn parse_receipt(name: &str) -> Option<(&str, u64, u32)> {
     let (stored, bytes) = rest.rsplit_once('.')?;
     content_id(stored)?;
     Some((stored, bytes.parse().ok()?, u32::from_str_radix(crc, 16).ok()?))
+}
+
+/// The parts before and after the serial in the name of a zeroed copy of the shared file `content`. The serial
+/// continues the file's number, which is padded to ten digits.
+pub(super) fn around_serial(content: &str) -> Option<(String, String)> {
+    let (id, rest) = content.split_once('-')?;
+    let (number, kind) = rest.split_once('.')?;
+    Some((format!("{id}-{number:0>10}"), format!(".{kind}")))
 }
 
 /// Whether `name` is that of a file that belongs to a single backup, and is not shared.

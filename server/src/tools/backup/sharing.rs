@@ -4,7 +4,10 @@
 //! INVARIANTS
 //! * A stored file is shared only if it has passed the storage engine's checksums. Releases up to 26ac069 did
 //!   not verify the files that they stored.
-//! * A stored file that an older backup can use is replaced only by a verified copy.
+//! * A stored file that an older backup can use is replaced only by a verified copy, in which nothing is
+//!   zeroed: that backup may need values that were compacted since.
+//! * The name of a copy in which compacted values are zeroed has the serial of its checkpoint. It is shared only
+//!   with checkpoints that continue that one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IoSlice;
@@ -17,7 +20,7 @@ use super::checkpoints::Checkpoints;
 use super::encryption::content_id;
 use super::entry::{Backup, Stored, prefix};
 use super::keys::Recipients;
-use super::names::{self, Listed};
+use super::names::{self, Listed, SERIAL_DIGITS};
 use super::source::{Source, invalid, keep_alive, unusable};
 use super::storage::Files;
 use super::{BackupError, Result};
@@ -30,6 +33,33 @@ pub(super) struct Named {
     pub(super) name: String,
     /// Its name in the backup directory.
     pub(super) stored: String,
+    /// Whether its compacted values are zeroed in the copy.
+    pub(super) is_zeroed: bool,
+}
+
+impl Named {
+    /// Chooses the name of the copy that backups share: one of those in `stored` that `source` can use, or else
+    /// a new one. A copy is named `whole`, or if it is zeroed, by its serial between `head` and `tail`.
+    fn choose(
+        &mut self,
+        source: &Source,
+        stored: &BTreeSet<String>,
+        whole: &str,
+        (head, tail): (&str, &str),
+    ) -> String {
+        let is_usable = |name: &&String| {
+            let serial = name[head.len()..].strip_suffix(tail).and_then(|serial| serial.parse().ok());
+            serial.is_some_and(|serial| source.continues(serial))
+        };
+        let mut zeroed = stored.range(head.to_owned()..).take_while(|name| name.starts_with(head));
+        let found = zeroed.find(is_usable).or(stored.get(whole));
+        let serial = source.serial().filter(|_| found.is_none());
+        self.is_zeroed = serial.is_some();
+        match serial {
+            Some(serial) => format!("{head}{serial:0SERIAL_DIGITS$}{tail}"),
+            None => found.map_or(whole, String::as_str).to_owned(),
+        }
+    }
 }
 
 /// One list of files for each member that the backup copies from.
@@ -41,7 +71,7 @@ pub(super) fn with_stored_names(source: &Source, backup: &Backup) -> Result<Vec<
     let name = |remote: &pb::CheckpointFile| {
         let name = prefix(source.set) + &remote.name;
         let stored = if remote.content.is_empty() { backup.own_name(&name) } else { remote.content.clone() };
-        Named { remote: remote.clone(), name, stored }
+        Named { remote: remote.clone(), name, stored, is_zeroed: source.serial().is_some() }
     };
     let named: Vec<_> = source.files.iter().map(name).collect();
     let listed =
@@ -61,10 +91,15 @@ pub(super) async fn share_plain(
     catalogue: &Catalogue,
 ) -> Result<Lists> {
     let (copies, present) = (catalogue.copies(), BTreeSet::from_iter(catalogue.names()?));
+    let mut stored = present.clone();
+    stored.extend(copies.keys().map(|name| (*name).to_owned()));
     let (mut taken, mut unverified) = (BTreeSet::new(), Vec::new());
     for (number, files) in lists.iter_mut().enumerate() {
         for file in files.iter_mut().filter(|file| !file.remote.content.is_empty()) {
             keep_alive(sources).await?;
+            let (head, tail) =
+                names::around_serial(&file.stored).ok_or_else(|| invalid("invalid file name"))?;
+            file.stored = file.choose(&sources[number], &stored, &file.stored.clone(), (&head, &tail));
             let (known, bytes) = (copies.get(&*file.stored), file.remote.bytes);
             let copy = |crc| Stored { name: file.name.clone(), stored: file.stored.clone(), bytes, crc };
             // Two sets may have a file with the same content name.
@@ -101,6 +136,7 @@ pub(super) async fn share_encrypted(
     recipients: &Recipients,
 ) -> Result<Lists> {
     let mut shareable: BTreeMap<_, _> = catalogue.shareable()?;
+    let stored = BTreeSet::from_iter(shareable.keys().cloned());
     for (number, files) in lists.iter_mut().enumerate() {
         // A member records its store just after its first start. Until then there is no salt, and so no
         // sharing.
@@ -112,6 +148,7 @@ pub(super) async fn share_encrypted(
                 continue;
             };
             let id = content_id(recipients, store, content, *bytes);
+            let id = file.choose(&sources[number], &stored, &id, (&id[..id.len() - SERIAL_DIGITS], ""));
             file.stored = backup.shared_name(&id);
             if let Some(known) = shareable.remove(&id) {
                 keep_alive(sources).await?;

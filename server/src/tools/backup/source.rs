@@ -37,6 +37,9 @@ pub(super) struct Source {
     pub(super) verifies: bool,
     last_request: Instant,
     pub(super) files: Vec<pb::CheckpointFile>,
+    /// The serials of the checkpoints that this one continues, and last its own. Empty if the member zeroes no
+    /// values.
+    serials: Vec<pb::Serials>,
 }
 
 impl Source {
@@ -58,7 +61,7 @@ impl Source {
         let serves_ranges = answers.metadata().contains_key(SERVES_RANGES);
         let verifies = answers.metadata().contains_key(VERIFIES);
         let mut answers = answers.into_inner();
-        let pb::CheckpointResponse { header, files, .. } = match answers.message().await {
+        let pb::CheckpointResponse { header, files, serials, .. } = match answers.message().await {
             Ok(first) => first.ok_or_else(gone)?,
             // An etcd with TLS rejects the method only after it has sent headers.
             Err(status) => return Err(ClientError::from(client.explain(status)).into()),
@@ -74,7 +77,18 @@ impl Source {
             verifies,
             last_request: Instant::now(),
             files,
+            serials,
         })
+    }
+
+    /// The serial of this checkpoint; `None` if the member zeroes no values.
+    pub(super) fn serial(&self) -> Option<u32> {
+        self.serials.last().map(|serials| serials.last)
+    }
+
+    /// Whether all values that were zeroed in the checkpoint `serial` are compacted in this one.
+    pub(super) fn continues(&self, serial: u32) -> bool {
+        self.serials.iter().any(|serials| (serials.first..=serials.last).contains(&serial))
     }
 
     /// Reads a part of a file.
