@@ -177,7 +177,7 @@ mod tests {
     fn keelson_stores_pods_in_at_most_22_percent_of_their_size() {
         let compressor = engine::compression::Compressor::new(engine::CompressionOptions::enabled());
         let generator = Generator::new(1);
-        for id in 0..3000 {
+        for id in 0..10_000 {
             let pod = generator.value(Kind::Pod, id.into(), id % POD_VERSIONS);
             assert!(compressor.compress(format!("/registry/pods/{id}").as_bytes(), &pod).is_some());
             if let Some(trained) = compressor.train() {
