@@ -334,11 +334,15 @@ impl Disk for DirDisk {
         Ok(true)
     }
 
-    fn start_over(&self) -> io::Result<()> {
+    fn start_over(&self, marker: &str) -> io::Result<()> {
         let new = DirDisk::open_or_create(&self.path).map_err(into_io)?;
-        if new.list()?.iter().any(|name| crate::is_store_file(name)) {
-            let text = format!("{} was replaced by a directory with another store", self.path.display());
+        if new.list()?.iter().any(|name| name != "lost+found") {
+            let text = format!("{} was replaced by a directory that has other files", self.path.display());
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
+        }
+        match self.rename(marker, &format!("{marker}.abandoned")) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            renamed => renamed.and_then(|()| self.sync_dir())?,
         }
         *self.directory.write() = new.directory();
         *self.lock.lock() = new.lock.into_inner();

@@ -116,9 +116,13 @@ pub trait Disk: Send + Sync + std::fmt::Debug + 'static {
     /// Leaves a directory that is no longer [in place](Disk::is_in_place) for the one at its path, which is created if
     /// necessary. Open files stay usable, but their names are gone.
     ///
+    /// `marker` is the file without which the store does not start. In the old directory it gets the ending `.abandoned`,
+    /// since that store is outdated if it ever returns to the path.
+    ///
     /// # Errors
-    /// `AlreadyExists` if that directory has a store; whatever the system reports.
-    fn start_over(&self) -> io::Result<()> {
+    /// `AlreadyExists` if the directory at the path is not empty; whatever the system reports.
+    fn start_over(&self, marker: &str) -> io::Result<()> {
+        let _ = marker;
         Err(io::ErrorKind::Unsupported.into())
     }
 

@@ -35,7 +35,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// How far behind an invalid frame header the frame's records are searched, bytes.
-const TORN_SEARCH_BYTES: u64 = 64 << 10;
+const TORN_SEARCH_BYTES: u64 = 16 << 10;
 
 /// The last write of a log, which [`Log::open`] found incomplete or corrupt and discarded. If a crash
 /// interrupted it, it was never acknowledged. If it was corrupted after its sync, its records are lost.

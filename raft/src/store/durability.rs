@@ -59,7 +59,7 @@ impl Store {
             if !self.note_missing("data directory", is_alone) || is_alone {
                 return Ok(());
             }
-            if let Err(error) = engine.disk().start_over().map_err(failed) {
+            if let Err(error) = engine.disk().start_over(crate::local::identity::FILE).map_err(failed) {
                 self.parts.lifecycle.fail(error.clone());
                 return Err(error);
             }
@@ -110,8 +110,17 @@ impl Store {
     /// Whether `command` is subject to these rules. A change of the members can end the condition, and without
     /// renewals, leased keys would be deleted.
     pub(super) fn must_be_durable(&self, command: &Command) -> bool {
-        self.caller != Caller::Member
+        // The member's own compactions can make the log start a new file.
+        (self.caller != Caller::Member || matches!(command, Command::Compact(_)))
             && !matches!(command, Command::Member(_) | Command::Set(_) | Command::LeaseRenew(_))
+    }
+
+    /// Checks that work may start that needs new files. A log that fails to create one stops the member.
+    pub(super) fn check_in_place(&self) -> Result<()> {
+        match self.parts.availability.check_durable() {
+            Err(Error::Forming) => Ok(()),
+            checked => checked,
+        }
     }
 
     /// Waits for a cluster that is forming, but leaves the request time to commit.

@@ -53,6 +53,7 @@ impl Store {
     fn defragment_beside_boxed(&self, reasons: Vec<&'static str>) -> Boxed<'_, Result<()>> {
         boxed(async move {
             self.check_root()?;
+            self.check_in_place()?;
             let (store, mut erased) = (self.clone(), self.parts.flushes.erased.clone().lock_owned().await);
             // etcdctl gives up after 5 s.
             let task = tokio::spawn(async move {
@@ -94,6 +95,7 @@ impl Store {
         boxed(async move {
             let reclaimer = self.reclaimer();
             let is_confirmed = self.before_copy().await?;
+            self.check_in_place()?;
             if is_confirmed && reclaimer.is_segment_worth_ending() {
                 reclaimer.flush().await?;
             } else if is_confirmed {

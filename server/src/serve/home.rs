@@ -135,7 +135,7 @@ async fn serve(
         member = member.with_peer_routes(routes);
         let mut checked = Ok(());
         if let Some(auto_join) = auto_join {
-            member.store().require_voters(auto_join.listed_voters());
+            member.store().require_voters(auto_join.voters_needed());
             spawn(promote_self(member.store().clone()));
             let routes = Admission::router(member.store(), &settings, auto_join);
             member = member.with_peer_routes(routes);

@@ -192,7 +192,8 @@ async fn with_authentication_an_unlisted_member_needs_a_certificate_or_consent()
         let _first = cluster.start(0, "");
         cluster.until_complete().await;
         cluster.enable_auth().await;
-        cluster.listed = 2;
+        // The third is late, which keeps no member of a running cluster from serving.
+        cluster.listed = 3;
         let second = cluster.start(1, "");
         if !has_certificates {
             second.1.find("authentication is on");

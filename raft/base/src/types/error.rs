@@ -270,8 +270,8 @@ pub enum Error {
     Forming,
     /// A restart of this member would not find its files.
     #[error(
-        "member's files were deleted, moved or covered by a mount; use another member, or if there is none, save a snapshot \
-         before you stop it"
+        "member's files were deleted, moved or covered by a mount; use another member, or if there is none, run \
+         `etcdctl snapshot save` before you stop it"
     )]
     FilesMissing,
 }

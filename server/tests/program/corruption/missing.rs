@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use server::pb::etcdserverpb::SnapshotRequest;
+use server::pb::etcdserverpb::{DefragmentRequest, SnapshotRequest};
 
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::hosts::Hosts;
@@ -45,6 +45,11 @@ async fn a_lone_member_rejects_writes_and_still_serves_a_snapshot() {
         assert_eq!(page(hosts.address(0), "GET", "/health").await.status, 503, "{why}");
         assert_eq!(page(hosts.address(0), "GET", "/livez").await.status, 200, "{why}: a restart loses all");
         let mut maintenance = MaintenanceClient::new(hosts.connect(0).await);
+        let error = soon(maintenance.defragment(DefragmentRequest {})).await.expect_err(why);
+        assert!(error.message().contains(NOTICED), "{why}: {error}");
+        let backup =
+            hosts.keelson(&format!("backup --to=backups --endpoints={}", hosts.address(0))).output().unwrap();
+        assert!(String::from_utf8_lossy(&backup.stderr).contains(NOTICED), "{why}: {backup:?}");
         let mut chunks = soon(maintenance.snapshot(SnapshotRequest {})).await.expect(why).into_inner();
         let mut snapshot = Vec::new();
         while let Some(chunk) = soon(chunks.message()).await.expect(why) {
@@ -88,6 +93,12 @@ async fn a_member_with_peers_rebuilds_its_store() {
         hosts.start(n, 3, "");
         assert_eq!(hosts.get(n, why).await.as_deref(), Some("kept"), "{why}");
     }
+    // The moved store lacks later writes and votes.
+    hosts.kill(0);
+    fs::remove_dir_all(hosts.dir(0)).unwrap();
+    fs::rename(hosts.dir(0).with_extension("moved"), hosts.dir(0)).unwrap();
+    hosts.spawn(0, 3, "");
+    hosts.logs(0, "replace the member");
 }
 
 #[tokio::test]

@@ -72,8 +72,9 @@ impl Admission {
             .await
             .map_err(|error| unavailable("the cluster has no quorum", &error))?;
         let (cluster_id, members) = (self.store.cluster_id(), self.store.members());
+        let has_formed = self.store.check_available().is_ok();
         if members.iter().any(|member| member.id == request.id && member.peer_urls == request.peer_urls) {
-            return Ok(Admitted { cluster_id, members });
+            return Ok(Admitted { cluster_id, members, has_formed });
         }
         let predecessor = predecessor(&members, &request).map_err(conflict)?;
         if self.store.has_auth()
@@ -99,7 +100,7 @@ impl Admission {
             let added = self.store.add_set(new).await;
             let set = added.map_err(|error| unavailable("cannot add a replica set yet", &error))?;
             tracing::info!(name, set, "added a replica set at the request of its first member");
-            return Ok(Admitted { cluster_id, members: self.store.members() });
+            return Ok(Admitted { cluster_id, members: self.store.members(), has_formed });
         }
         if let Some(lost) = predecessor {
             let in_set = |member: &&Member| {
@@ -124,7 +125,7 @@ impl Admission {
         let members = added.map_err(|error| unavailable("cannot add a member yet", &error))?;
         vacated.retain(|urls| *urls != peer_urls);
         tracing::info!(name, member_id = %format_args!("{id:x}"), "added a member at its own request");
-        Ok(Admitted { cluster_id, members })
+        Ok(Admitted { cluster_id, members, has_formed })
     }
 
     /// Checks that this member's flags list the requester, and the other members of its replica set.

@@ -15,7 +15,7 @@
 //! * A cluster is founded only if, at one moment, every other listed member was running and had no data.
 //! * Each process without data generates a new member ID, so a lost vote or log entry is never attributed to
 //!   it.
-//! * No client's write is accepted until the cluster has grown to [`AutoJoin::listed_voters`].
+//! * No client's write is accepted until the cluster has grown to [`AutoJoin::voters_needed`].
 //! * Nothing here deletes data.
 
 mod admission;
@@ -23,6 +23,9 @@ mod decision;
 mod protocol;
 mod sets;
 mod start;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use raft::Origin;
 use raft::request::Member;
@@ -44,6 +47,8 @@ pub(crate) struct AutoJoin {
     recovers: bool,
     /// `--replication-factor`, if the listed members form several replica sets.
     set_size: Option<usize>,
+    /// Whether this process was admitted to a cluster that had formed. Shared by all clones.
+    joins_formed: Arc<AtomicBool>,
 }
 
 impl AutoJoin {
@@ -96,7 +101,13 @@ impl AutoJoin {
             }
         }
         let token = config.initial_cluster_token.clone();
-        Ok(Some(AutoJoin { listed, token, recovers: survivor == Some(&config.name), set_size }))
+        Ok(Some(AutoJoin {
+            listed,
+            token,
+            recovers: survivor == Some(&config.name),
+            set_size,
+            joins_formed: Arc::default(),
+        }))
     }
 
     /// Whether `--auto-join-recover` names this member. Returns `true` once at most.
@@ -105,8 +116,15 @@ impl AutoJoin {
     }
 
     /// The number of members that the flags list for each replica set.
-    pub(in crate::serve) fn listed_voters(&self) -> usize {
+    fn listed_voters(&self) -> usize {
         self.set_size.unwrap_or(self.listed.members.len())
+    }
+
+    /// How many voters this member awaits before it accepts writes. A cluster that has formed may grow while a
+    /// listed member is late, so it needs only a quorum that is as large as a majority of them.
+    pub(in crate::serve) fn voters_needed(&self) -> usize {
+        let listed = self.listed_voters();
+        if self.joins_formed.load(Ordering::SeqCst) { listed / 2 * 2 } else { listed }
     }
 
     fn myself(&self) -> &Member {

@@ -75,6 +75,9 @@ pub(super) struct ListedSet {
 pub(super) struct Admitted {
     pub(super) cluster_id: u64,
     pub(super) members: Vec<Member>,
+    /// Whether the responding member has stopped waiting for its listed members.
+    #[serde(default)]
+    pub(super) has_formed: bool,
 }
 
 /// The status of the member at `urls`, from the first URL that responds.

@@ -130,8 +130,11 @@ impl Candidate {
         let mut reasons = Vec::new();
         for peer in peers {
             match protocol::join(&peer.peer_urls, self.tls.as_ref(), &request).await {
-                Ok(Admitted { cluster_id, members }) if members.iter().any(|member| member.id == self.id) => {
+                Ok(Admitted { cluster_id, members, has_formed })
+                    if members.iter().any(|member| member.id == self.id) =>
+                {
                     tracing::info!(via = peer.name, member_id = %format_args!("{:x}", self.id), "admitted to the cluster");
+                    self.settings.joins_formed.store(has_formed, Ordering::SeqCst);
                     // The raft groups come with the copy of the store.
                     let division = Division::default();
                     return Ok(Origin { cluster_id, member_id: self.id, founds: false, members, division });
