@@ -5,6 +5,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use simtest::checkers::{GUARANTEES, OF_AVAILABILITY, OF_ONE_MEMBER, Options};
+use simtest::workload::Profile;
 use simtest::world::plan::{Fault, MoveRole, Outage, Timed};
 use simtest::world::{Coverage, Plan, Scenario};
 
@@ -321,7 +322,9 @@ fn a_full_disk_raises_no_alarm_on_a_slow_link() {
 
 #[test]
 fn a_seed_is_one_world_and_a_member_restarts_with_its_dictionaries() {
-    let run = || replay(&shortened(Plan { compresses: true, ..Plan::new(1, 1) }));
+    // A dictionary needs samples of five keys. The mixed workload has only eight under each prefix.
+    let run =
+        || replay(&shortened(Plan { compresses: true, profile: Profile::Kubernetes, ..Plan::new(1, 1) }));
     let (first, again) = std::thread::scope(|scope| {
         let other = scope.spawn(run);
         (run(), other.join().expect("no panic"))
