@@ -67,7 +67,7 @@ pub struct Config {
     pub socket_reuse_address: bool,
 
     /// The members a new cluster starts with, by name. Checked against name and advertised URLs by
-    /// [`Config::bootstrap`], and only then: a member with data goes by its data.
+    /// `Config::bootstrap`, and only then: a member with data goes by its data.
     pub initial_cluster: Vec<InitialMember>,
     /// Whether `--initial-cluster` lists them, rather than a default.
     pub has_initial_cluster: bool,

@@ -2,7 +2,7 @@
 //! (`registry`) or from DNS (`records`).
 //!
 //! As in etcd, discovery runs once, and only on a member without data.
-//! [`Config::bootstrap`](crate::config::Config::bootstrap) then derives the IDs, and checks the result
+//! `Config::bootstrap` then derives the IDs, and checks the result
 //! against this member's configuration.
 
 mod records;
