@@ -47,6 +47,12 @@ mod backup {
         NotThere(String),
     }
 
+    impl std::fmt::Display for BackupError {
+        fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            write!(f, "{self:?}")
+        }
+    }
+
     type Result<T> = std::result::Result<T, BackupError>;
 }
 
