@@ -75,23 +75,18 @@ fn no_request_reads_the_disk_on_a_shard() {
         set_quotas(running);
         reads(&connection).await;
         tools(running).await;
-        let mut events = watch(&connection, first_revision).await;
+        let events = watch(&connection, first_revision, None).await;
         writes(&connection).await;
         leases(&connection).await;
-        let revision = with_permissions(&connection).await;
-        let mut previous_values = 0;
-        loop {
-            let response = soon(events.message()).await.expect("events").expect("an open stream");
-            previous_values += response.events.iter().filter(|event| event.prev_kv.is_some()).count();
-            if response
-                .events
-                .iter()
-                .any(|event| event.kv.as_ref().is_some_and(|kv| kv.mod_revision == revision))
-            {
-                break;
-            }
-        }
+        // Enabling authentication ends this watch, which has no user.
+        let mut kv = KvClient::new(connection.clone());
+        let last = soon(kv.put(put(key("a", 39)))).await.expect("written").into_inner();
+        let last = last.header.expect("a header").revision;
+        let previous_values = previous_values_until(events, last).await;
         assert!(previous_values >= KEYS, "{previous_values} previous values");
+        let (token, revision) = with_permissions(&connection).await;
+        let events = watch(&connection, last + 1, Some(&token)).await;
+        assert!(previous_values_until(events, revision).await >= PREFIXES.len());
         check("watch");
     });
 }
@@ -261,14 +256,35 @@ async fn tools(running: &Running) {
 }
 
 /// Watches the keys from `start_revision` on, with their previous values.
-async fn watch(connection: &Connection, start_revision: i64) -> Streaming<pb::WatchResponse> {
+async fn watch(
+    connection: &Connection,
+    start_revision: i64,
+    token: Option<&str>,
+) -> Streaming<pb::WatchResponse> {
     let pb::RangeRequest { key, range_end, .. } = all();
     let create =
         pb::WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() };
     let request =
         pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
     let requests = stream::iter([request]).chain(stream::pending());
-    soon(WatchClient::new(connection.clone()).watch(requests)).await.expect("opened").into_inner()
+    let request = match token {
+        Some(token) => with_token(token, requests),
+        None => Request::new(requests),
+    };
+    soon(WatchClient::new(connection.clone()).watch(request)).await.expect("opened").into_inner()
+}
+
+/// Reads `events` up to `revision`, and counts those that have a previous value.
+async fn previous_values_until(mut events: Streaming<pb::WatchResponse>, revision: i64) -> usize {
+    let mut count = 0;
+    loop {
+        let response = soon(events.message()).await.expect("events").expect("an open stream");
+        count += response.events.iter().filter(|event| event.prev_kv.is_some()).count();
+        if response.events.iter().any(|event| event.kv.as_ref().is_some_and(|kv| kv.mod_revision == revision))
+        {
+            return count;
+        }
+    }
 }
 
 async fn writes(connection: &Connection) {
@@ -320,8 +336,8 @@ async fn leases(connection: &Connection) {
 }
 
 /// Enables authentication, and sends the requests whose permission depends on the keys of a lease. Returns the
-/// revision of the last one.
-async fn with_permissions(connection: &Connection) -> i64 {
+/// user's token, and the revision of the last request.
+async fn with_permissions(connection: &Connection) -> (String, i64) {
     let mut auth = AuthClient::new(connection.clone());
     for name in ["root", "user"] {
         let user =
@@ -354,7 +370,8 @@ async fn with_permissions(connection: &Connection) -> i64 {
         cold("put with a lease", kv.put(with_token(&token, attach))).await;
     }
     let revoke = leases.lease_revoke(with_token(&token, pb::LeaseRevokeRequest { id }));
-    cold("revocation by a user", revoke).await.header.expect("a header").revision
+    let revision = cold("revocation by a user", revoke).await.header.expect("a header").revision;
+    (token, revision)
 }
 
 fn with_token<T>(token: &str, message: T) -> Request<T> {
