@@ -21,7 +21,7 @@
 //! [`sets`] is a model of replica sets, on top of these rules. Seven separate models are exhaustive:
 //! `founding`, of `--auto-join`; `switch`, of choosing the etcd log that `--import-etcd-data` imports;
 //! `forks`, of the peers that a member admits after `--force-new-cluster`;
-//! `placement`, of leaders in a partial partition; `versions`, of raising the cluster version;
+//! `placement`, of leaders in a partial partition; `versions` and `oldest_version`, of raising the cluster version;
 //! `dictionaries`, of retiring a compression dictionary; and `read_index`, of linearizable reads. `repair`,
 //! of rebuilding a corrupt store, and `claims` and `overlap`, of transactions that share keys, are seeded.
 
@@ -42,6 +42,8 @@ mod home;
 mod log;
 mod member;
 mod mix;
+#[cfg(test)]
+mod oldest_version;
 #[cfg(test)]
 mod overlap;
 #[cfg(test)]
