@@ -24,7 +24,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let others = [
         (kinds::ASK, codec::encode(&ask)),
         (kinds::ASK_GROUP, codec::encode(&(1u32, Command::Compact(9)))),
-        (kinds::IMAGE, codec::encode(&Want::Keys { revision: 9, after: Some("a".into()), deleted: false })),
+        (kinds::IMAGE, codec::encode(&Want::Index { revision: 9, after: Some("a".into()) })),
     ];
     let pieces = [Ok(Piece::Entries(vec![(7, "entry".into())])), Err(Error::NoLeader), Ok(Piece::Held)];
     vec![

@@ -6,7 +6,8 @@
 //!
 //! Every variant of every listed enum, and every kind of request, needs a line. A new one belongs in the file
 //! of the format version that introduces it: write `?` for its bytes, and the failing test prints them. The
-//! file of a released version never changes, except to follow a rename in `VALUE`.
+//! file of a released version never changes, except to follow a rename in `VALUE`, or to drop a peer message
+//! that no supported release sends.
 
 #[path = "../replication/src/golden/codec.rs"]
 mod codec;

@@ -4,8 +4,9 @@
 use std::path::{Path, PathBuf};
 
 /// The crate's layers, lowest first.
-const FLOORS: [&str; 16] = [
+const FLOORS: [&str; 17] = [
     "types",
+    "old_formats",
     "local",
     "state",
     "replica",

@@ -14,8 +14,8 @@ use crate::launch::path_flag;
 use crate::rounds::names::key_name;
 use crate::rounds::record::KeyId;
 
-/// An earlier cluster version, without the current repair protocol.
-const HELD_VERSION: u32 = 4;
+/// The last release's cluster version.
+const HELD_VERSION: u32 = 9;
 
 impl Life {
     pub(super) async fn begin(&mut self, plan: &Plan) -> Result {

@@ -15,7 +15,7 @@ use crate::accounting::{Part, Recorder, TICK, merge};
 use crate::replica::AppliedState;
 use crate::transport::{Lane, Links, kinds};
 use crate::types::activity::{DEPTH_MAX, KEY_BYTES_MAX, Query, ROWS_MAX, Report, WatcherLag, printable};
-use crate::types::{Boxed, FormatVersion, boxed};
+use crate::types::{Boxed, boxed};
 use crate::watch::{Lag, Sources};
 
 /// Timeout for the other members' responses.
@@ -78,9 +78,6 @@ impl Activity {
 
     /// Requests another member's activity report. The error says why it is missing.
     async fn request(&self, member: u64, query: &Query) -> Result<Part, String> {
-        if !self.links.us.versions.allows(FormatVersion::V3) {
-            return Err("the cluster version is below 3; query this member directly".to_owned());
-        }
         if self.links.connected_since(member).is_none() {
             return Err("not connected".to_owned());
         }

@@ -24,7 +24,7 @@ use super::space::SpaceMonitor;
 use crate::consensus::GroupSet;
 use crate::replica::{AppliedState, Availability, Participation};
 use crate::transport::{Lane, Links, kinds};
-use crate::types::{FormatVersion, codec};
+use crate::types::codec;
 
 /// Maximum lag, in entries, at which a suspended member is expected to be able to catch up within its
 /// reserved disk space.
@@ -182,9 +182,6 @@ impl DiskGuard {
         let mut others: BTreeSet<u64> = own.voters.iter().flatten().copied().collect();
         others.remove(&self.groups.home.member());
         let request = |member: u64| async move {
-            if !self.links.us.versions.peer_knows(member, FormatVersion::V3) {
-                return None;
-            }
             let link = self.links.to(member, Lane::Control);
             let response = tokio::time::timeout(self.election, link.call(kinds::DISK, Vec::new())).await;
             Some((member, codec::decode(&response.ok()?.ok()?)?))

@@ -206,10 +206,7 @@ fn changes(old: &Facts, new: &Facts, observer: &str) -> Vec<(&'static str, Strin
     if new.cluster_version != old.cluster_version {
         events.push(("version", format!("cluster version is now {}", new.cluster_version)));
     }
-    // The default policy changes with the cluster version.
-    if !Arc::ptr_eq(&new.policy, &old.policy)
-        && Policy::clone(&new.policy).for_version(old.cluster_version) != *old.policy
-    {
+    if !Arc::ptr_eq(&new.policy, &old.policy) && new.policy != old.policy {
         events.push(("policy", "admission policy changed".to_owned()));
     }
     for (set, before, after) in differences(&old.outages, &new.outages) {

@@ -195,9 +195,9 @@ impl PeerService {
         request: &[u8],
         serve: impl FnOnce(R, bool) -> F,
     ) -> io::Result<Bytes> {
-        let (request, trailer) = postcard::take_from_bytes(request).map_err(|_| malformed())?;
-        let (term, flag) = postcard::take_from_bytes::<u64>(trailer).unwrap_or_default();
-        let (is_for_client, applied) = (codec::decode(flag).unwrap_or(false), &self.raft.applied);
+        let (request, term, is_for_client): (R, u64, bool) =
+            postcard::from_bytes(request).map_err(|_| malformed())?;
+        let applied = &self.raft.applied;
         let catching_up = async {
             while let Some((_, index)) = Some(applied.position()).filter(|at| at.0 < term) {
                 applied.until_index(index + 1).await;

@@ -21,7 +21,7 @@ use crate::replica::{AppliedState, Flushes, GroupProgress, Lifecycle, OtherGroup
 use crate::state::HomeState;
 use crate::transfer::{Piece, Want, fetch};
 use crate::transport::Links;
-use crate::types::{Error, FormatVersion};
+use crate::types::Error;
 
 /// Stops retired groups on this member.
 pub(crate) struct GroupRetirer {
@@ -70,7 +70,7 @@ impl GroupRetirer {
             return;
         }
         for peer in self.applied.members().into_iter().map(|member| member.id) {
-            if peer == group.member() || !self.links.us.versions.peer_knows(peer, FormatVersion::V3) {
+            if peer == group.member() {
                 continue;
             }
             let response = fetch(&self.links, peer, &Want::HasEnded(id), self.election).await;

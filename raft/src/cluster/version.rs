@@ -1,5 +1,5 @@
 //! Raises the cluster version to the highest format version that all members support. The home group's leader
-//! does it.
+//! does it. Its fence has raised the version to [`FormatVersion::OLDEST`] before, without these steps.
 //!
 //! 1. Every member, learners included, must be connected and have announced a higher maximum. A disconnected
 //!    member counts as too old. The exception is a founder that has never served, and does not connect within
@@ -30,6 +30,8 @@ use crate::types::{Error, FormatVersion, Internal, Result, codec};
 
 /// Pause after an attempt that failed.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// How often a member logs that it waits for a cluster version that it can run at.
+const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Raises the cluster version once all members support a higher one.
 pub(crate) struct VersionRaiser {
@@ -89,6 +91,15 @@ impl VersionRaiser {
     }
 
     async fn log_changes(&self) {
+        while tokio::time::timeout(WAIT_LOG_INTERVAL, self.versions.until_supported()).await.is_err() {
+            if let Some(leader) = self.groups.home.leader() {
+                tracing::warn!(
+                    leader = %format_args!("{leader:x}"),
+                    required = FormatVersion::OLDEST.number(),
+                    "waiting for the leader to raise the cluster version; upgrade the leader, or start all members"
+                );
+            }
+        }
         let mut cluster = self.versions.subscribe();
         loop {
             let cluster_version = cluster.borrow_and_update().number();
@@ -100,6 +111,7 @@ impl VersionRaiser {
     }
 
     async fn raise(&self) {
+        self.versions.until_supported().await;
         let (mut group, mut pause_ms) = (Group::clone(&self.groups.home), 1);
         let mut first_led = None;
         while !self.versions.allows(self.versions.build().max_version()) {
@@ -142,7 +154,6 @@ impl VersionRaiser {
         let (version, mut present) = (self.highest_known(&members), BTreeSet::from([me]));
         for member in members.into_iter().filter(|member| *member != me) {
             if self.links.connected_since(member).is_some() {
-                self.versions.build_of(member)?;
                 present.insert(member);
             } else if awaits_founders
                 || !self.applied.is_unstarted_founder(&self.config.identity.origin, member)

@@ -17,7 +17,7 @@ use crate::local::StoreConfig;
 use crate::replica::{AppliedState, Availability, Participation, size_for_quota};
 use crate::types::policy::Policy;
 use crate::types::request::{Alarm, AlarmKind, Put, Txn, TxnOp};
-use crate::types::{Command, Error, FormatVersion, Result, Write};
+use crate::types::{Command, Error, Result, Write};
 
 /// Bytes that etcd's quota charges for a put, in addition to its key and value.
 const PUT_OVERHEAD: usize = 256;
@@ -200,8 +200,6 @@ impl Admission {
             && size_after < self.quota_bytes.saturating_add(reserve)
             && is_first_class(&policy)
             && !self.applied.has_manual_nospace_alarm()
-            // Members of version 2 do not report a full disk.
-            && self.applied.cluster_version() >= FormatVersion::V3
             && !self.availability.was_peer_disk_full(2 * self.election)
     }
 

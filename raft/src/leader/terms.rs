@@ -61,10 +61,10 @@ pub(super) async fn run_terms(mut evaluator: impl Evaluator, lifecycle: Arc<Life
     }
 }
 
-/// Encodes a fence, which is a leader's first batch.
-pub(super) fn fence_batch(header: &Header) -> Bytes {
+/// Encodes a fence, which is a leader's first batch, with another note if one is given.
+pub(super) fn fence_batch(header: &Header, note: Option<Note>) -> Bytes {
     let mut encoder = Encoder::new(64);
-    encoder.note(&Note::Fence.encode());
+    [Note::Fence].iter().chain(&note).for_each(|note| encoder.note(&note.encode()));
     encoder.finish(header)
 }
 

@@ -18,7 +18,7 @@ use crate::state::Placement;
 use crate::transport::{CallError, Link, kinds};
 use crate::types::request::At;
 use crate::types::sets::SetId;
-use crate::types::{Command, Error, FormatVersion, Response, Result, codec};
+use crate::types::{Command, Error, Response, Result, codec};
 
 /// Pause after every member of a set has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -28,8 +28,8 @@ const LEADER_ATTEMPTS: usize = 3;
 
 impl Remote {
     /// Sends a read-only request to the members of another set in turn, until a member responds with `Some`.
-    /// `None` means that the member cannot serve it now. From cluster version 6, the request has a trailer:
-    /// the term of this member's state, and a flag for client requests. Earlier releases ignore that flag.
+    /// `None` means that the member cannot serve it now. The request has a trailer:
+    /// the term of this member's state, and a flag for client requests.
     ///
     /// # Errors
     /// [`Error::SetUnavailable`].
@@ -53,9 +53,7 @@ impl Remote {
     ) -> Result<(u64, T)> {
         let deadline = Instant::now() + self.patience;
         let mut attempts = 0;
-        let trailer = || codec::encode(&(self.applied.position().0, self.is_for_clients));
-        let trailer = self.links.us.versions.allows(FormatVersion::V6).then(trailer);
-        let request: Vec<Bytes> = std::iter::once(request).chain(trailer).collect();
+        let request = vec![request, codec::encode(&(self.applied.position().0, self.is_for_clients))];
         while Instant::now() < deadline {
             let placement = self.applied.placement();
             let known = self.holders.lock().get(&set).copied();

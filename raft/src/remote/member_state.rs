@@ -1,7 +1,6 @@
 //! Collects each member's applied index and disk usage. Members are asked directly, so this needs no leader.
 //!
 //! A request that is not empty also asks for the member's dates, which follow the state in the response.
-//! Releases up to 0.1.3 ignore the request's body and send no dates, so this needs no cluster version.
 
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use engine::Engine;
 use serde::{Deserialize, Serialize};
 
 use crate::transport::{Lane, Links, kinds};
-use crate::types::{Counters, FormatVersion, MemberDates, codec};
+use crate::types::{Counters, MemberDates, codec};
 
 /// How long another member may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,9 +35,6 @@ pub struct MemberState {
 /// Why a member's state is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum MemberStateError {
-    /// The cluster version is too low for the request.
-    #[error("needs cluster version 3")]
-    ClusterVersion,
     /// The member is down, cut off or too slow.
     #[error("did not respond within {} s", TIMEOUT.as_secs())]
     NoResponse,
@@ -77,9 +73,6 @@ impl MemberState {
         member: u64,
         wants_dates: bool,
     ) -> Result<MemberState, MemberStateError> {
-        if !links.us.versions.allows(FormatVersion::V3) {
-            return Err(MemberStateError::ClusterVersion);
-        }
         let link = links.to(member, Lane::Control);
         let request = Vec::from_iter(wants_dates.then(|| codec::encode(&true)));
         let response = tokio::time::timeout(TIMEOUT, link.call(kinds::MEMBER_STATE, request)).await;

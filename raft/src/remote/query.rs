@@ -1,5 +1,5 @@
 //! Defines the peer messages for reading keys from the replica set that stores them. The order of fields and
-//! variants defines the wire format. Requires format version 3.
+//! variants defines the wire format.
 
 use bytes::Bytes;
 use engine::KeyRange;
@@ -29,7 +29,7 @@ pub(super) enum Subject {
         lease: i64,
         from: Bytes,
     },
-    /// Whether this set has a put or deletion in an interval after this revision. Since format version 7.
+    /// Whether this set has a put or deletion in an interval after this revision.
     Changed(#[serde(with = "interval")] KeyRange, i64),
 }
 
@@ -68,6 +68,6 @@ pub(crate) enum Found {
     /// Keys have moved since the sender's epoch. The value is the holder's epoch.
     Moved(u32),
     Compacted,
-    /// Whether any key in the interval has changed. Since format version 7.
+    /// Whether any key in the interval has changed.
     Changed(bool),
 }

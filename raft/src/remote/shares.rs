@@ -17,13 +17,12 @@ use crate::replica::{Share, keys_under};
 use crate::transport::kinds;
 use crate::types::policy::QuotaUsage;
 use crate::types::sets::{SentRow, SetId};
-use crate::types::{Boxed, FormatVersion, Result, boxed, codec};
+use crate::types::{Boxed, Result, boxed, codec};
 
 /// The minimum time between two of a leader's requests to one set.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// A request for another set's usage of prefix quotas. The order of the fields is their encoding. Since
-/// format version 4.
+/// A request for another set's usage of prefix quotas. The order of the fields is their encoding.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SharesRequest {
     /// The sender's applied revision. `epoch` and `index` are its applied placement epoch and home raft
@@ -57,12 +56,12 @@ impl Remote {
     }
 
     /// Fetches and records a set's usage of the quotas on `prefixes`, at least as recent as this member's
-    /// state. Does nothing below cluster version 4.
+    /// state.
     ///
     /// # Errors
     /// [`crate::Error::SetUnavailable`].
     pub(crate) async fn fetch_shares(&self, set: SetId, prefixes: Vec<String>) -> Result<()> {
-        if prefixes.is_empty() || !self.links.us.versions.allows(FormatVersion::V4) {
+        if prefixes.is_empty() {
             return Ok(());
         }
         let (revision, epoch) = (self.engine.revision(), self.applied.placement().sets.epoch);

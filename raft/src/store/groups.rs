@@ -11,7 +11,7 @@ use crate::consensus::Group;
 use crate::eval::{EngineView, View};
 use crate::local::request_ms;
 use crate::types::request::{At, GroupStatus, OwnedRange, RangeChange, RetirementStage};
-use crate::types::{Boxed, Command, Error, FormatVersion, HOME, Response, Result, boxed};
+use crate::types::{Boxed, Command, HOME, Response, Result, boxed};
 
 /// Polling interval while waiting for a new group to elect a leader, or for a retired one to stop.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -204,7 +204,7 @@ impl Store {
     /// harmless.
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] for all but root; [`Error::Version`] below cluster version 3;
+    /// [`Error::PermissionDenied`] for all but root;
     /// [`Error::HomeGroupRequired`]; [`Error::GroupNotFound`] if there never was such a group;
     /// [`Error::GroupPinned`]; [`Error::LeaderChanged`] if the outcome is unknown.
     pub async fn group_retire(&self, group: u32) -> Result<()> {
@@ -214,13 +214,6 @@ impl Store {
     fn group_retire_boxed(&self, group: u32) -> Boxed<'_, Result<()>> {
         boxed(async move {
             self.check_root()?;
-            if !self.allows(FormatVersion::V3) {
-                return Err(Error::Version(format!(
-                    "retiring a raft group needs cluster version 3, but the cluster is at {}; upgrade all members and remove \
-                 --max-cluster-version",
-                    self.cluster_version()
-                )));
-            }
             self.submit(Command::GroupRetire(group)).await?;
             let has_stopped = async {
                 while self.parts.other_groups.progress.get(group).is_some()

@@ -14,12 +14,10 @@ use crate::eval::{
 use crate::read::{RangePieces, RangeRead};
 use crate::replica::ReadKind;
 use crate::types::request::{
-    At, Compare, CompareTarget, DeleteRange, DeleteRangeAnswer, Put, PutAnswer, Range, RangeAnswer, Txn,
-    TxnAnswer, TxnOp, TxnOpAnswer,
+    At, Compare, DeleteRange, DeleteRangeAnswer, Put, PutAnswer, Range, RangeAnswer, Txn, TxnAnswer, TxnOp,
+    TxnOpAnswer,
 };
-use crate::types::{
-    Budget, Command, Counters, Error, FormatVersion, Response, Result, Write, visit_unchanged,
-};
+use crate::types::{Budget, Command, Counters, Error, Response, Result, Write};
 
 /// A read of more rows than this delays other requests noticeably.
 pub(super) const LONG_ROWS: usize = 256;
@@ -202,11 +200,8 @@ impl Store {
     ///
     /// # Errors
     /// Any of [`Error`].
-    pub async fn txn(&self, mut txn: Txn) -> Result<At<TxnAnswer>> {
+    pub async fn txn(&self, txn: Txn) -> Result<At<TxnAnswer>> {
         check_txn(&txn, self.parts.config.max_txn_ops)?;
-        if !self.allows(FormatVersion::V7) {
-            Box::pin(self.disable_unchanged(&mut txn)).await?;
-        }
         Counters::add(&self.parts.counters.txns, 1);
         let wanted = |answer| if let TxnOpAnswer::Txn(answer) = answer { Some(answer) } else { None };
         if !txn.is_read_only() {
@@ -247,20 +242,6 @@ impl Store {
     pub async fn linearizable_barrier(&self) -> Result<i64> {
         self.confirm().await?;
         Ok(self.parts.engine.revision())
-    }
-
-    /// Makes each [`Compare::unchanged_since`] false if the cluster version is below 7. Reads the version linearizably, so that no member
-    /// treats the comparison as unsupported after another member has evaluated it.
-    async fn disable_unchanged(&self, txn: &mut Txn) -> Result<()> {
-        let mut has_any = false;
-        visit_unchanged(txn, &mut |_| has_any = true);
-        if has_any {
-            self.confirm().await?;
-            if self.parts.applied.cluster_version() < FormatVersion::V7 {
-                visit_unchanged(txn, &mut |compare| compare.target = CompareTarget::Version(0));
-            }
-        }
-        Ok(())
     }
 
     /// Admits a read. Returns its pacer, or `None` for a point read.

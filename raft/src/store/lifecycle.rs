@@ -118,6 +118,7 @@ impl Store {
                 self.record_force();
             }
             self.parts.availability.until(|now| now.check_recovered().is_ok()).await;
+            self.parts.versions.until_supported().await;
             if self.home().standing().is_alone {
                 // So that a single member's first request finds every feature. The background task reports a
                 // failure, and retries.

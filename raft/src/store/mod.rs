@@ -215,6 +215,9 @@ impl Store {
             return Err(Error::Stopped);
         }
         parts.availability.check_replicating()?;
+        if !parts.versions.is_supported() {
+            self.until_version_is_supported().await?;
+        }
         if parts.availability.check_durable().is_err() && self.must_be_durable(&command) {
             self.until_durable().await?;
         }

@@ -174,7 +174,6 @@ impl Base {
         let flushed = |group| opened.applied.groups.get(&group).copied().unwrap_or(0);
         let (other_groups, memberships) = restore_groups(&config, &stored, flushed);
         let compression = Arc::new(ValueCompression::new(config.compression.clone()));
-        compression.set_cluster_version(stored.home.cluster_version);
         compression.set_dictionaries(&stored.home.dictionaries, &engine)?;
         let tail = Arc::new(Tail::new(stored.home.revision));
         let awaits_bump = !config.identity.bump_above.is_empty() && stored.home.members.is_empty();
@@ -436,7 +435,6 @@ impl Base {
                 corrupt: self.corrupt.clone(),
                 lifecycle: self.lifecycle.clone(),
                 met: self.met.clone(),
-                versions: self.versions.clone(),
                 keeping: self.files.keeping.clone(),
                 verifying: Default::default(),
                 disk: paths.remote.disk.clone(),

@@ -6,7 +6,7 @@ use super::Store;
 use crate::admission::{MemoryCharge, Profile, Urgency, measure};
 use crate::types::policy::{ClassStats, Client, Method, Policy, Quota, QuotaUsage};
 use crate::types::request::At;
-use crate::types::{Boxed, Command, Error, FormatVersion, Result, boxed, version_needed};
+use crate::types::{Boxed, Command, Error, Result, boxed};
 
 impl Store {
     /// Returns a handle for the requests of one client connection. All handles without a client count as a
@@ -25,27 +25,10 @@ impl Store {
     /// Checks that [`Store::set_policy`] would accept a policy.
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] for all but root; [`Error::InvalidPolicy`]; [`Error::Version`] below
-    /// cluster version 3, or below 9 for rules of the operator's own with the condition `kubernetes`.
+    /// [`Error::PermissionDenied`] for all but root; [`Error::InvalidPolicy`].
     pub fn check_policy(&self, policy: &Policy) -> Result<()> {
-        self.policy_to_store(policy).map(drop)
-    }
-
-    fn policy_to_store(&self, policy: &Policy) -> Result<Policy> {
         self.check_root()?;
-        policy.check().map_err(Error::InvalidPolicy)?;
-        let version = self.cluster_version();
-        let policy = policy.clone().for_version(version);
-        let needed = version_needed(&policy);
-        if !self.allows(needed) {
-            let change =
-                if needed > FormatVersion::V3 { "a rule with `kubernetes`" } else { "changing the policy" };
-            return Err(Error::Version(format!(
-                "{change} needs cluster version {needed}, but the cluster is at {version}; upgrade all members and remove \
-                 --max-cluster-version"
-            )));
-        }
-        Ok(policy)
+        policy.check().map_err(Error::InvalidPolicy)
     }
 
     /// Replaces the policy of the cluster. No policy, quota or alarm keeps root from doing so.
@@ -53,7 +36,8 @@ impl Store {
     /// # Errors
     /// As [`Store::check_policy`]; [`Error::LeaderChanged`] if the outcome is unknown.
     pub async fn set_policy(&self, policy: &Policy) -> Result<At<()>> {
-        let json = serde_json::to_string(&self.policy_to_store(policy)?).expect("plain data");
+        self.check_policy(policy)?;
+        let json = serde_json::to_string(policy).expect("plain data");
         let At { revision, .. } = self.submit(Command::SetPolicy(json)).await?;
         Ok(At { revision, answer: () })
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::Store;
 use crate::types::ranges::{ActionCounts, RangePlan, RangePolicy, RangeStats};
 use crate::types::request::At;
-use crate::types::{Command, Error, FormatVersion, Result, check_pins};
+use crate::types::{Command, Error, Result, check_pins};
 
 impl Store {
     /// The range policy, as this member has applied it. Call [`Store::linearizable_barrier`] first for the
@@ -19,8 +19,7 @@ impl Store {
     /// Checks that [`Store::set_range_policy`] would accept a policy, with the groups that this member knows.
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] for all but root; [`Error::InvalidPolicy`]; [`Error::Version`] below
-    /// cluster version 3.
+    /// [`Error::PermissionDenied`] for all but root; [`Error::InvalidPolicy`].
     pub fn check_range_policy(&self, policy: &RangePolicy) -> Result<()> {
         self.check_all_but_pins(policy)?;
         let usable = self.parts.range_manager.usable_groups();
@@ -74,14 +73,6 @@ impl Store {
 
     fn check_all_but_pins(&self, policy: &RangePolicy) -> Result<()> {
         self.check_root()?;
-        policy.check().map_err(Error::InvalidPolicy)?;
-        if !self.allows(FormatVersion::V3) {
-            return Err(Error::Version(format!(
-                "changing the range policy needs cluster version 3, but the cluster is at {}; upgrade all members and remove \
-                 --max-cluster-version",
-                self.cluster_version()
-            )));
-        }
-        Ok(())
+        policy.check().map_err(Error::InvalidPolicy)
     }
 }

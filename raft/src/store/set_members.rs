@@ -5,7 +5,7 @@ use futures_util::future::try_join_all;
 use super::Store;
 use crate::types::request::{Member, RangeChange};
 use crate::types::sets::{SetCommand, SetId};
-use crate::types::{Boxed, Command, Error, FormatVersion, HOME, Response, Result, boxed};
+use crate::types::{Boxed, Command, Error, HOME, Response, Result, boxed};
 
 /// Maximum attempts to empty the home group: the range reconciler or an operator may move ranges back
 /// meanwhile.
@@ -21,7 +21,7 @@ impl Store {
     /// nothing is copied. After any failure the call may be repeated.
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] for all but root; [`Error::Version`] below cluster version 3;
+    /// [`Error::PermissionDenied`] for all but root;
     /// [`Error::SetChange`]; those of [`Error`] about members; those of [`Store::group_add`].
     pub async fn add_set(&self, members: Vec<Member>) -> Result<SetId> {
         for _ in 0..ATTEMPTS_MAX {
@@ -49,12 +49,6 @@ impl Store {
     /// # Errors
     /// As [`Store::member_change`] and [`Store::remove_set`].
     pub async fn member_add_to_set(&self, member: Member, set: SetId) -> Result<Vec<Member>> {
-        if member.is_standby() && !self.allows(FormatVersion::V8) {
-            return Err(Error::Version(format!(
-                "a standby needs cluster version 8, but the cluster is at {}; upgrade all members and remove --max-cluster-version",
-                self.cluster_version()
-            )));
-        }
         let Response::Members(members) = self.change_sets(SetCommand::AddMember(member, set)).await? else {
             unreachable!("the response lists members")
         };
@@ -73,12 +67,6 @@ impl Store {
     fn change_sets(&self, command: SetCommand) -> Boxed<'_, Result<Response>> {
         boxed(async move {
             self.check_root()?;
-            if !self.allows(FormatVersion::V3) {
-                return Err(Error::Version(format!(
-                    "replica sets need cluster version 3, but the cluster is at {}; upgrade all members and remove --max-cluster-version",
-                    self.cluster_version()
-                )));
-            }
             Ok(self.submit(Command::Set(command)).await?.answer)
         })
     }

@@ -5,7 +5,7 @@ use super::Store;
 use crate::state::Sets;
 use crate::types::request::At;
 use crate::types::sets::{MoveStatus, SetCommand, SetId, SetStatus, SetsStatus};
-use crate::types::{Command, Error, FormatVersion, Result};
+use crate::types::{Command, Error, Result};
 
 impl Store {
     /// The replica sets and their moves, as this member has applied them. Requests statistics from one member
@@ -102,7 +102,7 @@ impl Store {
     /// Pauses or resumes the moves between sets, or changes their rate. A slice that has started is finished.
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] for all but root; [`Error::Version`] below cluster version 3;
+    /// [`Error::PermissionDenied`] for all but root;
     /// [`Error::SetChange`]; [`Error::LeaderChanged`] if the outcome is unknown.
     pub async fn pace_moves(&self, paused: Option<bool>, bytes_per_second: Option<u64>) -> Result<()> {
         self.change_moves(SetCommand::Pace { paused, bytes_per_second }).await
@@ -126,12 +126,6 @@ impl Store {
 
     async fn change_moves(&self, command: SetCommand) -> Result<()> {
         self.check_root()?;
-        if !self.allows(FormatVersion::V3) {
-            return Err(Error::Version(format!(
-                "replica sets need cluster version 3, but the cluster is at {}; upgrade all members and remove --max-cluster-version",
-                self.cluster_version()
-            )));
-        }
         self.submit(Command::Set(command)).await.map(drop)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Store;
 use crate::types::request::Member;
-use crate::types::{Build, FormatVersion};
+use crate::types::{Boxed, Build, Error, FormatVersion, Result, boxed};
 
 /// A member's build, as known to another member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,8 +13,7 @@ pub struct MemberVersion {
     pub name: String,
     /// Whether the member is the local one, or is connected to it now.
     pub is_connected: bool,
-    /// The build that the member last reported. `None` if it runs release 1068678, or has not connected since
-    /// this member started.
+    /// The build that the member last reported. `None` if it has not connected since this member started.
     pub build: Option<Build>,
 }
 
@@ -30,6 +29,16 @@ impl Store {
     #[must_use]
     pub fn allows(&self, version: FormatVersion) -> bool {
         self.parts.versions.allows(version)
+    }
+
+    /// Waits for a leader to raise the cluster version to one that this member runs at. A leader of the previous
+    /// release may run at a lower one, and would evaluate a command by that version's rules.
+    ///
+    /// # Errors
+    /// [`Error::NoLeader`] after the request timeout.
+    pub(super) fn until_version_is_supported(&self) -> Boxed<'_, Result<()>> {
+        let raised = tokio::time::timeout(self.request_timeout(), self.parts.versions.until_supported());
+        boxed(async move { raised.await.map_err(|_| Error::NoLeader) })
     }
 
     /// The build that this member announces to its peers.

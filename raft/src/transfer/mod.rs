@@ -3,7 +3,7 @@
 //! * `loader` bulk loads an engine for the other modules.
 //! * `import` builds a store from another store's history.
 //! * `archive` reads a backup for a restore.
-//! * [`format1`] converts the first release's data directories.
+//! * `old_formats` reads the files of earlier releases, and converts the first one's data directories.
 //! * `install` rebuilds a member's store from its peers.
 //! * `repair` rewrites corrupt files in place.
 //! * `digest` hashes the key history, so that members can be compared.
@@ -11,10 +11,10 @@
 
 mod archive;
 mod digest;
-pub mod format1;
 mod import;
 mod install;
 mod loader;
+mod old_formats;
 mod repair;
 mod salvage;
 
@@ -28,5 +28,6 @@ pub use install::{
     PeerSurvey, Rebuild, RebuildPort, StoppedMember, cancel_rebuild, diverged_store, has_complete_copy,
     mark_corrupt, unfinished,
 };
+pub use old_formats::format1;
 pub(crate) use repair::Repairer;
 pub use salvage::{Salvage, Salvaged};

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use engine::disk::{Disk as _, MemoryDisk};
-use raft::FormatVersion;
 use raft::request::Range;
 use tokio::time::{sleep, timeout};
 
@@ -18,9 +17,8 @@ const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Starts three members. As a leader, each retains its `kept_bytes` of log for the others. Member `g + 1`
 /// leads group `g`.
-async fn start(kept_bytes: [u64; 3], version: FormatVersion) -> Cluster {
+async fn start(kept_bytes: [u64; 3]) -> Cluster {
     let mut cluster = Cluster::divided(3, &three());
-    cluster.max_versions.insert(3, version);
     for (id, kept) in (1..).zip(kept_bytes) {
         cluster.kept_log_bytes = kept;
         cluster.open(id).await;
@@ -29,9 +27,6 @@ async fn start(kept_bytes: [u64; 3], version: FormatVersion) -> Cluster {
         cluster.joined(id).await;
     }
     spread(&cluster).await;
-    if version == FormatVersion::V3 {
-        cluster.server(3).until_version_3().await;
-    }
     cluster
 }
 
@@ -102,7 +97,7 @@ async fn comes_back(cluster: &mut Cluster) {
 
 #[tokio::test(start_paused = true)]
 async fn the_others_disks_stay_flat_while_a_member_is_absent_and_it_comes_back() {
-    let mut cluster = start([KEPT_BYTES; 3], FormatVersion::V3).await;
+    let mut cluster = start([KEPT_BYTES; 3]).await;
     // Group 2 elects another leader and is idle then: its few entries must not hold a segment for ever.
     let had = bounds(&cluster, 3);
     cluster.kill(3).await;
@@ -126,7 +121,7 @@ async fn the_others_disks_stay_flat_while_a_member_is_absent_and_it_comes_back()
 
 #[tokio::test(start_paused = true)]
 async fn an_installed_store_is_kept_although_the_leaders_have_flushed_since() {
-    let mut cluster = start([KEPT_BYTES; 3], FormatVersion::V3).await;
+    let mut cluster = start([KEPT_BYTES; 3]).await;
     lose_third(&mut cluster, 1).await;
     for _ in 0..4 {
         load(&cluster, &["a", "b", "c"]).await;
@@ -140,7 +135,7 @@ async fn an_installed_store_is_kept_although_the_leaders_have_flushed_since() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_waits_at_a_cut_of_purged_entries_gets_a_new_store() {
-    let mut cluster = start([UNLIMITED, KEPT_BYTES, KEPT_BYTES], FormatVersion::V3).await;
+    let mut cluster = start([UNLIMITED, KEPT_BYTES, KEPT_BYTES]).await;
     let had = bounds(&cluster, 3);
     lose_third(&mut cluster, 1).await;
     for _ in 0..4 {
@@ -162,7 +157,7 @@ async fn a_member_that_waits_at_a_cut_of_purged_entries_gets_a_new_store() {
 /// Member 3 has given up its store for being behind in the home group. Only it and member 2 have the
 /// committed write of `b-last`. All members are down.
 async fn behind_at_home_and_ahead_in_group_1() -> Cluster {
-    let mut cluster = start([KEPT_BYTES, UNLIMITED, KEPT_BYTES], FormatVersion::V3).await;
+    let mut cluster = start([KEPT_BYTES, UNLIMITED, KEPT_BYTES]).await;
     lose_third(&mut cluster, 2).await;
     for _ in 0..4 {
         load(&cluster, &["a", "b"]).await;
@@ -207,17 +202,4 @@ async fn a_member_waits_for_a_corrupt_entry_that_it_has_acknowledged() {
     timeout(DEADLINE, cluster.copy_to(3)).await.expect("the others have applied it");
     comes_back(&mut cluster).await;
     assert!(cluster.server(3).get("b-last", 0).await.is_some());
-}
-
-#[tokio::test(start_paused = true)]
-async fn at_cluster_version_2_the_log_is_kept_without_limit() {
-    let mut cluster = start([KEPT_BYTES; 3], FormatVersion::V2).await;
-    let had = bounds(&cluster, 3);
-    cluster.kill(3).await;
-    for _ in 0..4 {
-        load(&cluster, &["a", "b"]).await;
-    }
-    assert!(cluster.store(1).status().log_held_bytes > KEPT_BYTES * 2);
-    assert_eq!(is_purged_past(&cluster, had), [false; 3]);
-    comes_back(&mut cluster).await;
 }

@@ -46,7 +46,6 @@ impl Cold {
         let config = StoreConfig { answers: Budget::new(budget_bytes), ..config() };
         let server = Server::begin_on(&disk, options, config, Vec::new()).await;
         server.store.joined().await.expect("it serves");
-        server.until_version_3().await;
         for key in (0..KEYS).map(|n| n * 247 % KEYS) {
             let put = Put { key: format!("k{key:03}").into(), value: value(key), ..Put::default() };
             server.store.put(put).await.expect("put");

@@ -32,11 +32,7 @@ pub(crate) fn value(number: usize) -> String {
 pub(crate) async fn compressing(mut cluster: Cluster) -> Cluster {
     cluster.compression = options();
     cluster.compare_ms = 5_000;
-    let cluster = start(cluster).await;
-    for id in 1..cluster.next_id() {
-        cluster.server(id).until_version_3().await;
-    }
-    cluster
+    start(cluster).await
 }
 
 fn dictionaries(store: &Store) -> Vec<u32> {
@@ -127,24 +123,6 @@ async fn reads_watches_restarts_and_new_members_get_the_original_values() {
         tokio::time::sleep(Duration::from_secs(20)).await;
         assert_eq!(cluster.store(cluster.leader().await).damages(), (0, 0), "all members have the same");
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn nothing_is_compressed_until_the_cluster_version_allows() {
-    let mut cluster = Cluster::new(3);
-    cluster.compression = options();
-    cluster.max_versions.insert(3, FormatVersion::V2);
-    let mut cluster = start(cluster).await;
-    write(cluster.server(1), "a").await;
-    assert_eq!((dictionary_of(cluster.store(1), "a/099"), dictionaries(cluster.store(1))), (None, vec![]));
-
-    cluster.kill(3).await;
-    cluster.max_versions.clear();
-    cluster.open(3).await;
-    cluster.server(1).until_version_3().await;
-    write(cluster.server(1), "b").await;
-    assert_eq!(dictionary_of(cluster.store(1), "b/099"), Some(1));
-    assert_readable(cluster.store(3), "a").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -289,7 +267,7 @@ async fn a_restore_compresses_alike_on_every_founder() {
         (restore(options()), restore(options()), restore(CompressionOptions::default()));
     assert_eq!(first.origin.cluster_id, second.origin.cluster_id);
     assert_ne!(first.origin.cluster_id, plain.origin.cluster_id, "their stores would differ");
-    assert_eq!((first.format_version(), plain.format_version()), (FormatVersion::V3, FormatVersion::V2));
+    assert_eq!(first.format_version(), FormatVersion::OLDEST);
 
     let server = Server::open(&disk).await;
     assert_readable(&server.store, "b").await;

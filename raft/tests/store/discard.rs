@@ -15,11 +15,10 @@ const LONG: Duration = Duration::from_secs(60);
 
 /// Member 1 runs, and 2 is down. Member 3 needs a new store, and has room for it only in place of the old
 /// one.
-async fn stranded(division: &Division, max_version: FormatVersion) -> Cluster {
+async fn stranded(division: &Division) -> Cluster {
     let mut cluster = Cluster::divided(3, division);
     cluster.kept_log_bytes = KEPT_BYTES;
     for id in 1..=3 {
-        cluster.max_versions.insert(id, max_version);
         cluster.open(id).await;
     }
     for id in 1..=3 {
@@ -29,7 +28,7 @@ async fn stranded(division: &Division, max_version: FormatVersion) -> Cluster {
         cluster.server(3).put(&format!("a{n}"), &"v".repeat(20_000)).await;
     }
     wait_while(Duration::from_millis(10), || {
-        (1..=3).any(|id| cluster.store(id).cluster_version() != max_version)
+        (1..=3).any(|id| cluster.store(id).cluster_version() != FormatVersion::NEWEST)
     })
     .await;
     for n in 0..100 {
@@ -53,7 +52,7 @@ fn has(disk: &MemoryDisk, name: &str) -> bool {
 #[tokio::test(start_paused = true)]
 async fn the_promise_of_one_peer_restores_the_quorum() {
     for division in [Division::default(), Division { groups: 3, boundaries: vec!["b".into(), "l".into()] }] {
-        let mut cluster = stranded(&division, FormatVersion::NEWEST).await;
+        let mut cluster = stranded(&division).await;
         timeout(LONG, cluster.copy_to(3)).await.expect("it discards its store");
         assert!(has(&cluster.disks[0].crash(1), "KEEPING"), "the promise is durable");
         cluster.open(3).await;
@@ -67,34 +66,28 @@ async fn the_promise_of_one_peer_restores_the_quorum() {
 
 #[tokio::test(start_paused = true)]
 async fn a_store_stays_without_a_promise_and_its_disk_is_not_filled_again() {
-    for (version, keeps_for_second, why) in [
-        (FormatVersion::V6, false, "a rollback would forget the promise"),
-        (FormatVersion::NEWEST, true, "the member that is down may rely on this store"),
-    ] {
-        let mut cluster = stranded(&Division::default(), version).await;
-        let disk = cluster.disks[2].clone();
-        if keeps_for_second {
-            disk.put_file("KEEPING", raft::sealed_json::encode(&[2]).into_bytes());
+    let why = "the member that is down may rely on this store";
+    let mut cluster = stranded(&Division::default()).await;
+    let disk = cluster.disks[2].clone();
+    disk.put_file("KEEPING", raft::sealed_json::encode(&[2]).into_bytes());
+    let watch_disk = async {
+        sleep(Duration::from_secs(10)).await;
+        let syncs = disk.syncs();
+        sleep(LONG).await;
+        assert_eq!(disk.syncs(), syncs, "{why}: no further copy");
+    };
+    let warnings = warnings_of(async {
+        tokio::select! {
+            () = cluster.copy_to(3) => panic!("{why}"),
+            () = watch_disk => {}
         }
-        let watch_disk = async {
-            sleep(Duration::from_secs(10)).await;
-            let syncs = disk.syncs();
-            sleep(LONG).await;
-            assert_eq!(disk.syncs(), syncs, "{why}: no further copy");
-        };
-        let warnings = warnings_of(async {
-            tokio::select! {
-                () = cluster.copy_to(3) => panic!("{why}"),
-                () = watch_disk => {}
-            }
-        });
-        let warnings = warnings.await;
-        assert!(warnings.iter().any(|line| line.contains("free disk space, or start")), "{warnings:?}");
-        assert!(has(&disk, "CURRENT") && !has(&disk, "JOINING"), "{why}");
+    });
+    let warnings = warnings.await;
+    assert!(warnings.iter().any(|line| line.contains("free disk space, or start")), "{warnings:?}");
+    assert!(has(&disk, "CURRENT") && !has(&disk, "JOINING"), "{why}");
 
-        cluster.open(2).await;
-        timeout(LONG, cluster.copy_to(3)).await.expect("a majority consents");
-    }
+    cluster.open(2).await;
+    timeout(LONG, cluster.copy_to(3)).await.expect("a majority consents");
 }
 
 #[tokio::test(start_paused = true)]

@@ -40,7 +40,6 @@ async fn assert_round_trips(cluster: &Cluster, paths: &[Path]) {
 async fn one_group() -> (Cluster, [Path; 3]) {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    cluster.server(leader).until_version_3().await;
     let paths = [1, 2, 3].map(|member| (member, "a", if member == leader { 1.0 } else { 2.0 }));
     move_apart(&cluster, &paths).await;
     (cluster, paths)

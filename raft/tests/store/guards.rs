@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use raft::Error;
 use raft::request::{CompareResult, CompareTarget, Txn, TxnOp};
-use raft::{Error, FormatVersion};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::cluster::Cluster;
@@ -16,31 +16,15 @@ use crate::sets::{start, unstarted};
 /// Groups and sets in which `b` and the keys with the returned prefix have different owners, neither of them
 /// the home group.
 pub(crate) async fn clusters() -> [(Cluster, &'static str); 2] {
-    clusters_at(FormatVersion::NEWEST).await
-}
-
-/// As [`clusters`], with the cluster version held at `version`.
-async fn clusters_at(version: FormatVersion) -> [(Cluster, &'static str); 2] {
-    let held = |mut cluster: Cluster| {
-        cluster.max_versions = (1..cluster.next_id()).map(|id| (id, version)).collect();
-        start(cluster)
-    };
-    let clusters = [(held(Cluster::divided(3, &three())).await, "c"), (held(unstarted()).await, "x")];
+    let clusters = [(start(Cluster::divided(3, &three())).await, "c"), (start(unstarted()).await, "x")];
     spread(&clusters[0].0).await;
     // Wait until the groups reach their preferred leaders.
     sleep(Duration::from_secs(10)).await;
     for (cluster, _) in &clusters {
-        wait_while(Duration::from_millis(10), || !cluster.store(1).allows(version)).await;
-        assert_eq!(cluster.store(1).allows(FormatVersion::V8), version >= FormatVersion::V8);
         cluster.server(1).put("b", "").await;
         (1..cluster.next_id()).for_each(|id| cluster.network.delay(id, Duration::from_millis(2)));
     }
     clusters
-}
-
-/// The [`clusters`], and the same at version 7, the first in which transactions share their locks.
-async fn clusters_with_version_7() -> impl Iterator<Item = (Cluster, &'static str)> {
-    clusters().await.into_iter().chain(clusters_at(FormatVersion::V7).await)
 }
 
 /// Puts `key`, and deletes a range. Such transactions run one at a time.
@@ -56,7 +40,7 @@ fn guarded(key: &str, version: i64) -> Txn {
 
 #[tokio::test(start_paused = true)]
 async fn readers_of_a_guard_share_log_entries() {
-    for (cluster, prefix) in clusters_with_version_7().await {
+    for (cluster, prefix) in clusters().await {
         let store = cluster.store(1);
         let before = store.metrics().proposals_applied;
         for response in join_all((0..1_000).map(|i| store.txn(guarded(&format!("{prefix}{i}"), 1)))).await {
@@ -71,7 +55,7 @@ async fn readers_of_a_guard_share_log_entries() {
 #[tokio::test(start_paused = true)]
 async fn readers_do_not_starve_a_writer_of_their_guard() {
     const READERS: u64 = 32;
-    for (cluster, prefix) in clusters_with_version_7().await {
+    for (cluster, prefix) in clusters().await {
         let store = cluster.store(1);
         let within = vec![TxnOp::Put(put("b", ""))];
         let across = vec![TxnOp::Put(put("b", "")), TxnOp::Put(put(prefix, ""))];
@@ -109,7 +93,7 @@ async fn readers_do_not_starve_a_writer_of_their_guard() {
 
 #[tokio::test(start_paused = true)]
 async fn a_queue_of_writers_rejects_without_effect() {
-    for (cluster, prefix) in clusters_with_version_7().await {
+    for (cluster, prefix) in clusters().await {
         (1..cluster.next_id()).for_each(|id| cluster.network.delay(id, Duration::from_millis(20)));
         let request = exclusive(prefix);
         let responses = join_all((0..200).map(|_| cluster.store(1).txn(request.clone())));
@@ -126,7 +110,7 @@ async fn a_queue_of_writers_rejects_without_effect() {
 
 #[tokio::test(start_paused = true)]
 async fn overlapping_writers_behind_a_long_queue_are_shed_without_effect() {
-    for (cluster, prefix) in clusters_with_version_7().await {
+    for (cluster, prefix) in clusters().await {
         (1..cluster.next_id()).for_each(|id| cluster.network.delay(id, Duration::from_millis(20)));
         let (store, key) = (cluster.store(1), format!("{prefix}-shed"));
         // They overlap each other, but conflict with the queue.
@@ -151,7 +135,7 @@ async fn overlapping_writers_behind_a_long_queue_are_shed_without_effect() {
 
 #[tokio::test(start_paused = true)]
 async fn writers_of_the_same_keys_share_their_round_trips_and_see_each_other() {
-    for (cluster, key) in clusters_with_version_7().await {
+    for (cluster, key) in clusters().await {
         let (store, start) = (cluster.store(1), Instant::now());
         let write = async |n: u64| {
             // Some are decided while others fetch their rows.

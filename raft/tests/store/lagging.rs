@@ -56,7 +56,7 @@ impl Scene {
         cluster.kept_log_bytes = KEPT_BYTES;
         let cluster = start(cluster).await;
         let store = cluster.store(1);
-        until("the version is raised", async || store.allows(FormatVersion::V9)).await;
+        until("the version is raised", async || store.allows(FormatVersion::NEWEST)).await;
         if let Shape::Groups = shape {
             spread(&cluster).await;
         }

@@ -15,10 +15,9 @@ use crate::harness::{bytes, events, next, put};
 
 const GAP: Duration = Duration::from_millis(2);
 
-/// A cluster at rest at `version`, its leader and its followers.
-async fn start(version: FormatVersion) -> (Cluster, u64, [u64; 2]) {
+/// A cluster at rest, its leader and its followers.
+async fn start() -> (Cluster, u64, [u64; 2]) {
     let mut cluster = Cluster::new(3);
-    cluster.max_versions = (1..=3).map(|id| (id, version)).collect();
     for id in 1..=3 {
         cluster.open(id).await;
     }
@@ -26,7 +25,7 @@ async fn start(version: FormatVersion) -> (Cluster, u64, [u64; 2]) {
         cluster.joined(id).await;
     }
     sleep(Duration::from_secs(2)).await;
-    assert!((1..=3).all(|id| cluster.store(id).allows(version)));
+    assert!((1..=3).all(|id| cluster.store(id).allows(FormatVersion::NEWEST)));
     let leader = cluster.leader().await;
     (cluster, leader, [leader % 3 + 1, (leader + 1) % 3 + 1])
 }
@@ -61,13 +60,10 @@ fn watch_a() -> WatchCreate {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_costs_a_notice_only_for_followers_with_watchers() {
-    for (version, watching, want, why) in [
-        (FormatVersion::V3, 0, 4, "two appends and their responses"),
-        (FormatVersion::V3, 1, 5, "and one notice"),
-        (FormatVersion::V3, 2, 6, "and two"),
-        (FormatVersion::V2, 0, 8, "an older release needs every notice, and responds to it"),
-    ] {
-        let (cluster, leader, followers) = start(version).await;
+    for (watching, want, why) in
+        [(0, 4, "two appends and their responses"), (1, 5, "and one notice"), (2, 6, "and two")]
+    {
+        let (cluster, leader, followers) = start().await;
         let mut streams: Vec<_> =
             followers[..watching].iter().map(|id| cluster.store(*id).watch_stream()).collect();
         for stream in &mut streams {
@@ -81,7 +77,7 @@ async fn a_write_costs_a_notice_only_for_followers_with_watchers() {
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_follower_learns_of_a_commit_soon_and_of_a_lone_one_at_once() {
-    let (cluster, leader, [follower, _]) = start(FormatVersion::V3).await;
+    let (cluster, leader, [follower, _]) = start().await;
     let mut waited = 0;
     // Repeat at every phase of the heartbeats, which carry the commit index too.
     for _ in 0..10 {
@@ -99,7 +95,7 @@ async fn an_idle_follower_learns_of_a_commit_soon_and_of_a_lone_one_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn no_request_at_a_follower_waits_for_a_delayed_notice() {
-    let (cluster, leader, [follower, _]) = start(FormatVersion::V3).await;
+    let (cluster, leader, [follower, _]) = start().await;
     let server = cluster.server(follower);
     server.grant(1, 1000).await;
     for what in ["read", "write", "delete without a match", "time to live"] {
@@ -129,19 +125,17 @@ async fn no_request_at_a_follower_waits_for_a_delayed_notice() {
 
 #[tokio::test(start_paused = true)]
 async fn a_read_at_the_leader_asks_one_follower_and_avoids_a_silent_one() {
-    for version in [FormatVersion::V2, FormatVersion::V3] {
-        let (cluster, leader, followers) = start(version).await;
-        let read = async || _ = cluster.server(leader).get("a", 0).await;
-        assert_eq!(messages_each(&cluster, read).await, 2, "{version:?}");
-        for silent in followers.into_iter().cycle().take(3) {
-            cluster.network.hold(silent, leader, true);
-            for allowed in [GAP, Duration::ZERO] {
-                let began = Instant::now();
-                read().await;
-                assert!(began.elapsed() <= allowed, "{:?} with {silent} silent", began.elapsed());
-            }
-            cluster.network.hold(silent, leader, false);
+    let (cluster, leader, followers) = start().await;
+    let read = async || _ = cluster.server(leader).get("a", 0).await;
+    assert_eq!(messages_each(&cluster, read).await, 2);
+    for silent in followers.into_iter().cycle().take(3) {
+        cluster.network.hold(silent, leader, true);
+        for allowed in [GAP, Duration::ZERO] {
+            let began = Instant::now();
+            read().await;
+            assert!(began.elapsed() <= allowed, "{:?} with {silent} silent", began.elapsed());
         }
+        cluster.network.hold(silent, leader, false);
     }
 }
 
@@ -149,28 +143,22 @@ async fn a_read_at_the_leader_asks_one_follower_and_avoids_a_silent_one() {
 /// acknowledgement is older than the read, and must not pass for a response to the notice.
 #[tokio::test(start_paused = true)]
 async fn acknowledgements_that_were_sent_before_a_read_do_not_confirm_it() {
-    for version in [FormatVersion::V2, FormatVersion::V3] {
-        let (cluster, leader, followers) = start(version).await;
-        let (network, store) = (&cluster.network, cluster.store(leader).clone());
-        followers.into_iter().for_each(|id| network.hold(id, leader, true));
-        let writer = store.clone();
-        tokio::spawn(async move { writer.put(put("a", "v")).await });
+    let (cluster, leader, followers) = start().await;
+    let (network, store) = (&cluster.network, cluster.store(leader).clone());
+    followers.into_iter().for_each(|id| network.hold(id, leader, true));
+    let writer = store.clone();
+    tokio::spawn(async move { writer.put(put("a", "v")).await });
+    sleep(GAP).await;
+    // From here on the followers could elect another leader, unnoticed.
+    followers.into_iter().for_each(|id| network.hold(leader, id, true));
+    let read = tokio::spawn(async move { store.range(Range { key: bytes("a"), ..Range::default() }).await });
+    for id in followers {
         sleep(GAP).await;
-        // From here on the followers could elect another leader, unnoticed.
-        followers.into_iter().for_each(|id| network.hold(leader, id, true));
-        let read =
-            tokio::spawn(async move { store.range(Range { key: bytes("a"), ..Range::default() }).await });
-        for id in followers {
-            sleep(GAP).await;
-            network.hold(id, leader, false);
-        }
-        sleep(Duration::from_millis(100)).await;
-        assert_eq!(cluster.store(leader).revision(), 2, "the acknowledgements have arrived");
-        assert!(
-            !read.is_finished(),
-            "{version:?}: no follower has heard from the leader since the read began"
-        );
-        followers.into_iter().for_each(|id| network.hold(leader, id, false));
-        read.await.expect("no panic").expect("it is confirmed now");
+        network.hold(id, leader, false);
     }
+    sleep(Duration::from_millis(100)).await;
+    assert_eq!(cluster.store(leader).revision(), 2, "the acknowledgements have arrived");
+    assert!(!read.is_finished(), "no follower has heard from the leader since the read began");
+    followers.into_iter().for_each(|id| network.hold(leader, id, false));
+    read.await.expect("no panic").expect("it is confirmed now");
 }

@@ -6,7 +6,7 @@ use engine::disk::MemoryDisk;
 use raft::auth::{AuthChange, Caller};
 use raft::policy::{Class, Client, Policy};
 use raft::request::Range;
-use raft::{Error, FormatVersion, Store};
+use raft::{Error, Store};
 use serde_json::json;
 use tokio::task::JoinHandle;
 
@@ -201,34 +201,17 @@ async fn a_connection_that_fills_the_memory_budget_keeps_its_heartbeats() {
 const TENANTS_HEARTBEAT: &str = "/a/leases/kube-node-lease/n1";
 
 #[tokio::test(start_paused = true)]
-async fn the_default_rules_follow_the_cluster_version_and_stored_rules_do_not() {
-    for stored in [None, Some(json!({"weights": {"lists": 9}}))] {
-        let mut cluster = Cluster::new(1);
-        cluster.max_versions.insert(1, FormatVersion::V8);
-        cluster.open(1).await;
-        cluster.joined(1).await;
-        cluster.server(1).set_policy(stored.clone().unwrap_or_else(|| json!({}))).await;
-        let class = |store: &Store| {
-            store
-                .policy()
-                .classify(raft::policy::Method::Write, &[(TENANTS_HEARTBEAT.as_bytes(), b"")], None)
-                .0
-        };
-        assert_eq!(class(cluster.store(1)), Class::Default);
-        let own = policy(json!({"rules": [{"class": "system", "kubernetes": "heartbeats"}]}));
-        let error = cluster.store(1).set_policy(&own).await.unwrap_err().to_string();
-        assert!(error.contains("needs cluster version 9"), "{error}");
-
-        cluster.kill(1).await;
-        cluster.max_versions.clear();
-        cluster.open(1).await;
-        let store = cluster.store(1);
-        crate::sets::until("the version is raised", async || store.allows(FormatVersion::V9)).await;
-        store.linearizable_barrier().await.unwrap();
-        assert_eq!(class(store), if stored.is_some() { Class::Default } else { Class::System });
-        store.set_policy(&own).await.unwrap();
-        assert_eq!(class(store), Class::System);
-    }
+async fn stored_rules_replace_the_default_ones() {
+    let server = Server::open(&MemoryDisk::new()).await;
+    let class = || {
+        let keys = [(TENANTS_HEARTBEAT.as_bytes(), &b""[..])];
+        server.store.policy().classify(raft::policy::Method::Write, &keys, None).0
+    };
+    assert_eq!(class(), Class::System);
+    server.set_policy(json!({"rules": []})).await;
+    assert_eq!(class(), Class::Default);
+    server.set_policy(json!({"rules": [{"class": "system", "kubernetes": "heartbeats"}]})).await;
+    assert_eq!(class(), Class::System);
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@ use engine::disk::MemoryDisk;
 use futures_util::future::join_all;
 use raft::ranges::{RangeAction, RangePolicy, RangeStats};
 use raft::request::{RangeChange, TxnOp};
-use raft::{Error, FormatVersion, Store};
+use raft::{Error, Store};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -26,7 +26,6 @@ fn policy(changes: &Value) -> RangePolicy {
 }
 
 async fn set(server: &Server, changes: Value) {
-    server.until_version_3().await;
     server.store.set_range_policy(&policy(&changes)).await.expect("it is valid");
 }
 
@@ -148,8 +147,6 @@ async fn a_pin_gets_its_own_range_and_outlasts_a_move_by_hand() {
 async fn leaders_spread_unless_they_were_set_by_hand() {
     let mut cluster = Cluster::divided(3, &three());
     for id in 1..=3 {
-        // At this version, only the reconciler moves a group away from the home leader.
-        cluster.max_versions.insert(id, FormatVersion::V4);
         cluster.open(id).await;
     }
     for id in 1..=3 {
@@ -192,7 +189,6 @@ async fn one_group_is_measured_on_request_and_never_split() {
 #[tokio::test(start_paused = true)]
 async fn an_invalid_policy_is_refused_with_the_reason() {
     let server = open(&MemoryDisk::new()).await;
-    server.until_version_3().await;
     for (changes, want) in [
         (json!({"merge_bytes": 5000}), "at most half of split_bytes"),
         (json!({"pins": [{"prefix": "a", "group": 3}]}), "group 3, which does not exist"),
@@ -208,16 +204,4 @@ async fn an_invalid_policy_is_refused_with_the_reason() {
         }
     }
     assert_eq!(*server.store.range_policy(), RangePolicy::default());
-}
-
-#[tokio::test(start_paused = true)]
-async fn below_version_3_there_is_no_policy_and_no_action() {
-    let mut cluster = Cluster::divided(1, &three());
-    cluster.max_versions.insert(1, FormatVersion::V2);
-    cluster.open(1).await;
-    cluster.joined(1).await;
-    let refused = cluster.store(1).set_range_policy(&policy(&json!({}))).await;
-    assert!(matches!(refused, Err(Error::Version(_))), "{refused:?}");
-    let plan = cluster.store(1).range_plan().await.expect("a plan");
-    assert_eq!(plan.inactive.as_deref(), Some("the cluster version is below 3"));
 }

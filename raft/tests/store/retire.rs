@@ -7,7 +7,7 @@ use std::time::Duration;
 use engine::disk::{Disk, MemoryDisk};
 use raft::request::RetirementStage::{self, Draining, Retired};
 use raft::request::{MemberChange, Put, RangeChange, TxnOp};
-use raft::{Build, Dialer, Error, FormatVersion, Store, StoreConfig};
+use raft::{Error, Store, StoreConfig};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::division::{owners, spread, started, three, to, told, watch_all};
@@ -26,9 +26,6 @@ async fn open(disk: &MemoryDisk) -> Server {
 /// Three members at version 3; member 1 leads the home group, and member 2 group 1.
 async fn start() -> Cluster {
     let cluster = started().await;
-    for id in 1..=3 {
-        cluster.server(id).until_version_3().await;
-    }
     spread(&cluster).await;
     cluster
 }
@@ -273,9 +270,4 @@ async fn what_cannot_be_retired_is_rejected_with_the_reason() {
     }
     assert_eq!(server.store.range_change(to("b", 1)).await, Err(Error::GroupNotFound));
     assert_eq!(server.store.group_lead(1, 0).await, Err(Error::GroupNotFound));
-
-    let dialer = Dialer::nobody().announcing(Build::default().with_max_version(FormatVersion::V2));
-    let held = Server::open_with(&MemoryDisk::new(), small(), StoreConfig { dialer, ..divided() }).await;
-    let error = held.store.group_retire(1).await.expect_err("rejected").to_string();
-    assert!(error.contains("needs cluster version 3"), "{error}");
 }

@@ -207,7 +207,6 @@ const HEARTBEAT: &str = "/registry/leases/kube-node-lease/n1";
 async fn full(clears_alarms: bool) -> Server {
     let config = StoreConfig { quota_bytes: 100_000, clears_alarms, ..config() };
     let server = Server::open_with(&MemoryDisk::new(), small(), config).await;
-    server.until_version_3().await;
     fill(&server, 1).await;
     server
 }
@@ -243,7 +242,6 @@ async fn there_is_no_reserve_with_etcds_behaviour_a_manual_alarm_or_a_full_disk(
 
     let (disk, config) = (MemoryDisk::new(), StoreConfig { quota_bytes: 1 << 30, ..config() });
     let server = Server::open_with(&disk, small(), config).await;
-    server.until_version_3().await;
     let alarm = Alarm { member: server.store.member_id(), kind: AlarmKind::NoSpace };
     server.store.alarm_raise(alarm).await.expect("raised");
     is_rejected(&server, "an operator has stopped all writes").await;
@@ -260,7 +258,6 @@ async fn one_compaction_ends_the_alarm_although_heartbeats_follow_it() {
     options.log.segment_bytes = 1 << 20;
     let config = StoreConfig { quota_bytes: 100_000, ..config() };
     let server = Server::open_with(&MemoryDisk::new(), options, config).await;
-    server.until_version_3().await;
     let last = fill(&server, 1).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     let revision = server.put(HEARTBEAT, "before").await;

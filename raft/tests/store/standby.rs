@@ -210,11 +210,3 @@ async fn a_lease_outlasts_its_absence_and_expires_after_the_site_is_lost() {
     assert!(cluster.server(standby).get("a-lock", 0).await.is_some());
     until("the lease expires", async || cluster.server(standby).get("a-lock", 0).await.is_none()).await;
 }
-
-#[tokio::test(start_paused = true)]
-async fn it_needs_members_that_know_the_mark() {
-    let mut cluster = Cluster::new(1);
-    cluster.max_versions.insert(1, raft::FormatVersion::V7);
-    let added = start(cluster).await.add_standby(0).await;
-    assert!(matches!(added, Err(raft::Error::Version(_))), "{added:?}");
-}

@@ -5,12 +5,12 @@ use std::time::Duration;
 use engine::disk::MemoryDisk;
 use futures_util::future::{join, join_all};
 use raft::request::{Compare, CompareResult, CompareTarget, Txn, TxnOp};
-use raft::{Error, FormatVersion, Result, Store};
+use raft::{Error, Result, Store};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::division::settled;
-use crate::harness::{Server, bytes, compare, config, delete, put, txn, wait_while};
-use crate::sets::{move_range, six, start};
+use crate::harness::{Server, bytes, compare, config, delete, put, txn};
+use crate::sets::{move_range, six};
 
 /// Puts `keys` if `range` is unchanged since `revision`.
 fn request(range: [&str; 2], revision: i64, keys: &[&str]) -> Txn {
@@ -23,17 +23,9 @@ async fn holds(store: &Store, range: [&str; 2], revision: i64, keys: &[&str]) ->
     Ok(store.txn(request(range, revision, keys)).await?.answer.succeeded)
 }
 
-async fn until_version_7(store: &Store) {
-    wait_while(Duration::from_millis(10), || !store.allows(FormatVersion::V7)).await;
-}
-
 /// Starts three clusters: with one group, with three groups, and with two sets.
 async fn clusters() -> [Cluster; 3] {
-    let clusters = [Cluster::start(3).await, settled().await, six().await];
-    for cluster in &clusters {
-        until_version_7(cluster.store(1)).await;
-    }
-    clusters
+    [Cluster::start(3).await, settled().await, six().await]
 }
 
 #[tokio::test(start_paused = true)]
@@ -107,7 +99,6 @@ async fn writes_in_flight_are_changes() {
 async fn a_move_between_sets_is_no_change_and_hides_none() {
     let cluster = six().await;
     let server = cluster.server(1);
-    until_version_7(&server.store).await;
     let created = server.put("b1", "").await;
     server.put("b2", "").await;
     let deleted = server.delete("b2").await;
@@ -132,23 +123,8 @@ async fn a_move_between_sets_is_no_change_and_hides_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_is_false_below_version_7() {
-    let mut cluster = Cluster::new(3);
-    cluster.max_versions.insert(3, FormatVersion::V6);
-    let cluster = start(cluster).await;
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    for keys in [&[][..], &["a"]] {
-        assert_eq!(holds(cluster.store(1), ["b", "c"], i64::MAX - 1, keys).await, Ok(false));
-    }
-    let nested = txn(vec![], vec![TxnOp::Txn(request(["b", "c"], i64::MAX - 1, &["a"]))], vec![]);
-    cluster.store(1).txn(nested).await.expect("served");
-    assert_eq!(cluster.server(1).get("a", 0).await, None);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_range_may_have_more_keys_than_a_transaction_may_read() {
     let server = Server::open_with(&MemoryDisk::new(), engine::Options::default(), config()).await;
-    until_version_7(&server.store).await;
     let mut revision = 0;
     for first in (0..100_100).step_by(100) {
         let puts = (first..first + 100).map(|number| TxnOp::Put(put(&format!("k{number:06}"), "")));

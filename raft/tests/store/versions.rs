@@ -14,17 +14,17 @@ use raft::{
 use crate::harness::cluster::Cluster;
 use crate::harness::{Server, config, small};
 
-const V2: FormatVersion = FormatVersion::V2;
+const OLDEST: FormatVersion = FormatVersion::OLDEST;
 const NEWEST: FormatVersion = FormatVersion::NEWEST;
 /// This wait is longer than it takes to reconnect and raise the version, in virtual time.
 const RAISED_WITHIN: Duration = Duration::from_secs(1);
 
-/// Three members, of which `held` allow only version 2.
+/// Three members, of which `held` allow only the oldest version.
 async fn start(groups: u32, held: &[u64]) -> Cluster {
     let boundaries = ["h", "p"].iter().take(groups as usize - 1).map(|key| (*key).to_owned()).collect();
     let mut cluster = Cluster::divided(3, &Division { groups, boundaries });
     cluster.rules = MemberRules { strict: false, ..MemberRules::default() };
-    cluster.max_versions = held.iter().map(|id| (*id, V2)).collect();
+    cluster.max_versions = held.iter().map(|id| (*id, OLDEST)).collect();
     for id in 1..=3 {
         cluster.open(id).await;
     }
@@ -46,7 +46,7 @@ fn disk(cluster: &Cluster, id: u64) -> &MemoryDisk {
 }
 
 fn marked(disk: &MemoryDisk) -> FormatVersion {
-    Identity::load(disk).expect("readable").map_or(V2, |identity| identity.format_version())
+    Identity::load(disk).expect("readable").map_or(OLDEST, |identity| identity.format_version())
 }
 
 /// Asserts that these members and their directories are at `version`, and are not raised beyond it.
@@ -68,10 +68,10 @@ async fn settles_at(cluster: &Cluster, members: &[u64], version: FormatVersion, 
 }
 
 fn held() -> StoreConfig {
-    StoreConfig { dialer: Dialer::nobody().announcing(Build::default().with_max_version(V2)), ..config() }
+    StoreConfig { dialer: Dialer::nobody().announcing(Build::default().with_max_version(OLDEST)), ..config() }
 }
 
-/// Why a member that allows only version 2 does not open `disk`.
+/// Why a member that allows only the oldest version does not open `disk`.
 async fn rejection(disk: &MemoryDisk) -> String {
     let opened = Engine::open(Arc::new(disk.clone()), small()).expect("the engine opens");
     Store::open(opened, held(), Vec::new(), Arc::new(|| ()), |_, _| ())
@@ -85,16 +85,16 @@ async fn the_cluster_version_is_the_lowest_maximum_of_all_members() {
     for groups in [1, 3] {
         let mut cluster = start(groups, &[1, 2, 3]).await;
         // Upgrade, roll back, and upgrade again; one member at least is held throughout.
-        for (id, max) in [(1, NEWEST), (2, NEWEST), (1, V2), (3, NEWEST), (2, V2), (1, NEWEST)] {
+        for (id, max) in [(1, NEWEST), (2, NEWEST), (1, OLDEST), (3, NEWEST), (2, OLDEST), (1, NEWEST)] {
             restart(&mut cluster, id, max).await;
-            settles_at(&cluster, &[1, 2, 3], V2, "a member is held").await;
+            settles_at(&cluster, &[1, 2, 3], OLDEST, "a member is held").await;
             for key in ["a", "k", "z"] {
                 cluster.server(id).put(key, "v").await;
             }
         }
         let listed = cluster.store(1).member_versions().into_iter();
         let listed: Vec<_> = listed.map(|member| (member.id, member.build.unwrap().max_version())).collect();
-        assert_eq!(listed, [(1, NEWEST), (2, V2), (3, NEWEST)]);
+        assert_eq!(listed, [(1, NEWEST), (2, OLDEST), (3, NEWEST)]);
         restart(&mut cluster, 2, NEWEST).await;
         settles_at(&cluster, &[1, 2, 3], NEWEST, "all allow it").await;
         for key in ["a", "k", "z"] {
@@ -104,21 +104,12 @@ async fn the_cluster_version_is_the_lowest_maximum_of_all_members() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_version_rises_as_far_as_the_hold() {
-    let mut cluster = start(3, &[1]).await;
-    for max in [FormatVersion::V3, NEWEST] {
-        restart(&mut cluster, 1, max).await;
-        settles_at(&cluster, &[1, 2, 3], max, "the maximum of member 1").await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_member_that_is_down_blocks_the_raise_until_it_is_removed() {
     let mut cluster = start(3, &[1]).await;
     // Member 3 has announced the newest version, but may come back with any binary.
     cluster.kill(3).await;
     restart(&mut cluster, 1, NEWEST).await;
-    settles_at(&cluster, &[1, 2], V2, "member 3 is down").await;
+    settles_at(&cluster, &[1, 2], OLDEST, "member 3 is down").await;
     assert!(!cluster.store(2).member_versions()[2].is_connected);
     cluster.store(1).member_change(MemberChange::Remove(3)).await.unwrap();
     settles_at(&cluster, &[1, 2], NEWEST, "it is removed").await;
@@ -129,10 +120,10 @@ async fn a_learner_counts_before_and_after_it_starts() {
     let mut cluster = start(1, &[1]).await;
     let learner = cluster.add(true).await.unwrap();
     restart(&mut cluster, 1, NEWEST).await;
-    settles_at(&cluster, &[1, 2, 3], V2, "the learner has not reported").await;
-    cluster.max_versions.insert(learner, V2);
+    settles_at(&cluster, &[1, 2, 3], OLDEST, "the learner has not reported").await;
+    cluster.max_versions.insert(learner, OLDEST);
     cluster.join(learner).await;
-    settles_at(&cluster, &[1, 2, 3, learner], V2, "the learner is held").await;
+    settles_at(&cluster, &[1, 2, 3, learner], OLDEST, "the learner is held").await;
     restart(&mut cluster, learner, NEWEST).await;
     settles_at(&cluster, &[1, 2, 3, learner], NEWEST, "all allow it").await;
 }
@@ -143,9 +134,9 @@ async fn an_older_member_cannot_join_a_raised_cluster() {
         let mut cluster = start(groups, &[]).await;
         settles_at(&cluster, &[1, 2, 3], NEWEST, "none is held").await;
         let new = cluster.add(false).await.unwrap();
-        cluster.max_versions.insert(new, V2);
+        cluster.max_versions.insert(new, OLDEST);
         let error = cluster.try_copy_to(new).await.unwrap_err().to_string();
-        assert!(error.contains("member 4 supports cluster versions up to 2"), "{error}");
+        assert!(error.contains("member 4 supports cluster versions up to 9"), "{error}");
         cluster.max_versions.clear();
         cluster.copy_to(new).await;
         assert_eq!(marked(disk(&cluster, new)), NEWEST, "the copy is marked before it is opened");
@@ -165,10 +156,10 @@ async fn an_old_copy_of_a_directory_needs_a_binary_that_allows_the_cluster_versi
     settles_at(&cluster, &[1, 2, 3], NEWEST, "all allow it").await;
     cluster.kill(3).await;
     cluster.disks[2] = copy;
-    cluster.max_versions.insert(3, V2);
+    cluster.max_versions.insert(3, OLDEST);
     cluster.open(3).await;
     let revision = cluster.server(cluster.leader().await).put("k", "v").await;
-    settles_at(&cluster, &[3], V2, "the others reject it").await;
+    settles_at(&cluster, &[3], OLDEST, "the others reject it").await;
     assert!(cluster.store(3).revision() < revision);
     restart(&mut cluster, 3, NEWEST).await;
     settles_at(&cluster, &[3], NEWEST, "it has caught up").await;
@@ -183,11 +174,11 @@ async fn the_version_is_not_raised_until_every_directory_is_marked() {
     restart(&mut cluster, 1, NEWEST).await;
     cluster.leader().await;
     tokio::time::sleep(RAISED_WITHIN).await;
-    assert!((1..=3).all(|id| cluster.store(id).cluster_version() == V2));
+    assert!((1..=3).all(|id| cluster.store(id).cluster_version() == OLDEST));
     engine::disk::Disk::remove(&cluster.disks[2], "IDENTITY").unwrap();
     // Member 3 was never marked, so it can still be rolled back, and its marked peers accept it.
-    restart(&mut cluster, 3, V2).await;
-    settles_at(&cluster, &[3], V2, "it is held").await;
+    restart(&mut cluster, 3, OLDEST).await;
+    settles_at(&cluster, &[3], OLDEST, "it is held").await;
     cluster.server(3).put("k", "v").await;
     restart(&mut cluster, 3, NEWEST).await;
     settles_at(&cluster, &[1, 2, 3], NEWEST, "the raise is repeated").await;
@@ -195,7 +186,7 @@ async fn the_version_is_not_raised_until_every_directory_is_marked() {
 
 #[tokio::test(start_paused = true)]
 async fn a_forced_new_cluster_keeps_its_version_or_follows_the_survivor() {
-    for (held, want) in [(&[][..], NEWEST), (&[1], V2), (&[2], NEWEST)] {
+    for (held, want) in [(&[][..], NEWEST), (&[1], OLDEST), (&[2], NEWEST)] {
         let mut cluster = start(3, held).await;
         tokio::time::sleep(Duration::from_secs(2)).await;
         for id in 1..=3 {
@@ -212,21 +203,19 @@ async fn a_forced_new_cluster_keeps_its_version_or_follows_the_survivor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_raised_directory_is_rejected_below_its_version_and_restores_to_version_2() {
+async fn a_raised_directory_is_rejected_below_its_version_and_restores_to_the_oldest() {
     let disk = MemoryDisk::new();
     let server = Server::open_with(&disk, small(), held()).await;
     server.put("k", "v").await;
     server.store.flush().await.unwrap();
     server.kill().await;
-    let state = Engine::open(Arc::new(disk.clone()), small()).unwrap().state.unwrap();
-    assert!(!String::from_utf8_lossy(&state).contains("cluster_version"), "version 2 has no such field");
 
     let server = Server::open(&disk).await;
     assert_eq!(server.store.cluster_version(), NEWEST, "a single member is raised before it serves");
     server.kill().await;
     let disk = disk.crash(1);
     let error = rejection(&disk).await;
-    assert!(error.contains("(IDENTITY) has format version 10, above --max-cluster-version=2"), "{error}");
+    assert!(error.contains("(IDENTITY) has format version 10, above --max-cluster-version=9"), "{error}");
 
     let server = Server::open(&disk).await;
     server.store.flush().await.unwrap();
@@ -237,8 +226,33 @@ async fn a_raised_directory_is_rejected_below_its_version_and_restores_to_versio
         .restore(2, Default::default(), (Arc::new(restored.clone()), small(), config().identity), &mut || ())
         .unwrap();
     let server = Server::open_with(&restored, small(), held()).await;
-    assert_eq!((server.store.cluster_version(), marked(&restored)), (V2, V2));
+    assert_eq!((server.store.cluster_version(), marked(&restored)), (OLDEST, OLDEST));
     assert!(server.get("k", 0).await.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_directory_is_marked_at_its_start_and_a_majority_raises_the_version() {
+    let mut cluster = Cluster::divided(3, &crate::harness::division::three());
+    cluster.max_versions = (1..=3).map(|id| (id, OLDEST)).collect();
+    for id in 1..=3 {
+        let mut identity = serde_json::to_value(cluster.identity(id)).unwrap();
+        identity["format"] = 2.into();
+        raft::sealed_json::store(disk(&cluster, id), "IDENTITY", &identity).unwrap();
+    }
+    cluster.open(1).await;
+    assert_eq!(marked(disk(&cluster, 1)), OLDEST, "before it has a quorum");
+    assert_eq!(cluster.store(1).put(crate::harness::put("a", "v")).await.unwrap_err(), Error::NoLeader);
+    assert!(!cluster.store(1).allows(OLDEST));
+
+    cluster.open(2).await;
+    cluster.joined(1).await;
+    assert_eq!(cluster.store(1).cluster_version(), OLDEST, "it does not wait for member 3");
+    let revision = cluster.server(1).put("z", "v").await;
+    assert_eq!(marked(disk(&cluster, 3)).number(), 2);
+    cluster.open(3).await;
+    cluster.joined(3).await;
+    settles_at(&cluster, &[1, 2, 3], OLDEST, "it has caught up").await;
+    assert_eq!(cluster.server(3).get("z", 0).await.unwrap().mod_revision, revision);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use engine::disk::{Disk, MemoryDisk, ShadowDisk};
 use engine::{CompressionOptions, Engine, Options, ReadBack};
 use raft::request::{KeyValue, Put, Range, TxnOp};
-use raft::{Archive, Division, FormatVersion, Identity, Salvage, StoppedMember, Store, Survivors};
+use raft::{Archive, Division, Identity, Salvage, StoppedMember, Store, Survivors};
 use rand::rngs::SmallRng;
 use rand::{RngCore as _, SeedableRng as _};
 use tokio::time::{Instant, sleep, timeout};
@@ -194,12 +194,8 @@ async fn a_copy_logs_the_size_of_values_that_were_never_flushed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_copy_continues_after_a_broken_link() {
-    for (version, is_refused) in
-        [(FormatVersion::V9, false), (FormatVersion::V9, true), (FormatVersion::V8, false)]
-    {
-        let mut cluster = Cluster::new(1);
-        cluster.max_versions.extend([(1, version), (2, version)]);
-        let mut cluster = aged(cluster, LARGE).await;
+    for is_refused in [false, true] {
+        let mut cluster = aged(Cluster::new(1), LARGE).await;
         let new = cluster.add(true).await.unwrap();
         slow_down(&cluster);
         let set_broken = |is_broken| match is_refused {
@@ -216,18 +212,15 @@ async fn a_copy_continues_after_a_broken_link() {
                 cluster.store(1).compact(cluster.server(1).put("later", "").await).await.unwrap();
                 sleep(lasting * SECOND).await;
                 set_broken(false);
-                if version < FormatVersion::V9 {
-                    return;
-                }
             }
         };
         let lines =
             lines_of(tracing::Level::INFO, async { _ = tokio::join!(cluster.copy_to(new), breaks) }).await;
         let count = |start| lines.iter().filter(|line| line.starts_with(start)).count();
-        assert_eq!(count("starting to copy the store"), 1, "version {version}: {lines:#?}");
+        assert_eq!(count("starting to copy the store"), 1, "{lines:#?}");
         let has_time =
             |line: &String| line.starts_with("copying the store") && line.contains(" seconds_left=");
-        assert_eq!(lines.iter().any(has_time), version == FormatVersion::V9, "{lines:#?}");
+        assert!(lines.iter().any(has_time), "{lines:#?}");
         check_copy(&mut cluster, new, 1).await;
     }
 }

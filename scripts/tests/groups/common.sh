@@ -26,12 +26,7 @@ abort() { finding "$*"; tell_findings; }
 
 ranges() { "$SERVER" ranges "$@" --endpoints "$(client_url 1)"; }
 range_count() { ranges --json | wc -l; }
-# set_range_policy JSON: waits for cluster version 3, which a new cluster reaches once its members are connected.
-set_range_policy() {
-  await "$CLUSTER_PID" has_version_3
-  ranges policy set - <<<"$1" >/dev/null
-}
-has_version_3() { [ "$(metric_sum keelson_cluster_version '' 1)" -ge 3 ]; }
+set_range_policy() { ranges policy set - <<<"$1" >/dev/null; } # JSON
 # actions [KIND]: how many actions the reconciler has carried out.
 actions() { metric_sum keelson_range_actions_total "${1:+kind=\"$1\",}outcome=\"done\"" 1 2 3; }
 action_summary() { echo "$(actions split) splits, $(actions merge) merges, $(actions move) moves, $(actions lead) leader changes"; }

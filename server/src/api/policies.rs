@@ -4,14 +4,12 @@
 use std::sync::Arc;
 
 use raft::policy::{Policy, Quota, QuotaUsage};
-use raft::{Error, FormatVersion, Store};
+use raft::{Error, Store};
 use sorted::VecMap;
-use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use super::Context;
 use crate::metrics::grpc::Method;
-use crate::protocol::POLICY_VERSION_KEY;
 use crate::protocol::error::status;
 use crate::protocol::pb::keelsonpb as pb;
 
@@ -19,20 +17,15 @@ use crate::protocol::pb::keelsonpb as pb;
 pub(crate) struct PoliciesApi(pub(super) Arc<Context>);
 
 impl PoliciesApi {
-    async fn get(&self, store: &Store, version: FormatVersion) -> raft::Result<pb::PolicyGetResponse> {
+    async fn get(&self, store: &Store) -> raft::Result<pb::PolicyGetResponse> {
         let revision = store.linearizable_barrier().await?;
         store.refresh_quota_usage().await;
         let (policy, counted) = (store.policy(), counted(store));
         let usage = policy.quotas.iter().map(|quota| usage(quota, counted.get(&quota.prefix))).collect();
-        Ok(pb::PolicyGetResponse { header: self.0.header(revision), policy: json(&policy, version), usage })
+        Ok(pb::PolicyGetResponse { header: self.0.header(revision), policy: json(&policy), usage })
     }
 
-    async fn set(
-        &self,
-        store: &Store,
-        request: pb::PolicySetRequest,
-        version: FormatVersion,
-    ) -> raft::Result<pb::PolicySetResponse> {
+    async fn set(&self, store: &Store, request: pb::PolicySetRequest) -> raft::Result<pb::PolicySetResponse> {
         let policy: Policy =
             serde_json::from_str(&request.policy).map_err(|error| Error::InvalidPolicy(error.to_string()))?;
         let mut revision = store.linearizable_barrier().await?;
@@ -60,7 +53,7 @@ impl PoliciesApi {
         }
         Ok(pb::PolicySetResponse {
             header: self.0.header(revision),
-            previous_policy: json(&previous, version),
+            previous_policy: json(&previous),
             usage: all,
         })
     }
@@ -74,9 +67,7 @@ impl PoliciesApi {
     ) -> Result<Response<pb::PolicyGetResponse>, Status> {
         let call = self.0.begin(Method::PoliciesPolicyGet, request.metadata())?;
         let store = self.0.asked_by(request.extensions());
-        call.answer(
-            self.get(&store, client_version(request.metadata())).await.map_err(|error| status(&error)),
-        )
+        call.answer(self.get(&store).await.map_err(|error| status(&error)))
     }
 
     pub(super) async fn policy_set(
@@ -85,8 +76,7 @@ impl PoliciesApi {
     ) -> Result<Response<pb::PolicySetResponse>, Status> {
         let call = self.0.begin(Method::PoliciesPolicySet, request.metadata())?;
         let store = self.0.asked_by(request.extensions());
-        let version = client_version(request.metadata());
-        call.answer(self.set(&store, request.into_inner(), version).await.map_err(|error| status(&error)))
+        call.answer(self.set(&store, request.into_inner()).await.map_err(|error| status(&error)))
     }
 }
 
@@ -103,14 +93,6 @@ fn usage(quota: &Quota, counted: Option<&QuotaUsage>) -> pb::QuotaUsage {
     pb::QuotaUsage { prefix: quota.prefix.clone(), bytes, keys, exact }
 }
 
-/// The newest cluster version whose policies the client can decode. Clients of version 8 and earlier send none.
-fn client_version(metadata: &MetadataMap) -> FormatVersion {
-    let number = metadata.get(POLICY_VERSION_KEY).and_then(|value| value.to_str().ok()?.parse::<u32>().ok());
-    number
-        .and_then(|it| FormatVersion::supported(it.min(FormatVersion::NEWEST.number())))
-        .unwrap_or(FormatVersion::V8)
-}
-
-fn json(policy: &Policy, client_version: FormatVersion) -> String {
-    serde_json::to_string(&policy.clone().for_version(client_version)).expect("plain data")
+fn json(policy: &Policy) -> String {
+    serde_json::to_string(policy).expect("plain data")
 }

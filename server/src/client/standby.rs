@@ -12,13 +12,13 @@ impl Client {
     /// Adds a standby to a replica set.
     ///
     /// # Errors
-    /// The member's status; `FailedPrecondition` below cluster version 8.
+    /// The member's status; `FailedPrecondition` from a member of an earlier release.
     pub async fn add_standby(&self, set: u32, member: NewMember) -> Result<Response<SetAddResponse>, Status> {
         // An earlier release would ignore the metadata, and add an ordinary learner.
         let version = self.versions().version_list(VersionListRequest {}).await?.into_inner().cluster_version;
-        if version < FormatVersion::V8.number() {
+        if version < FormatVersion::OLDEST.number() {
             return Err(Status::failed_precondition(format!(
-                "a standby needs cluster version 8, but the cluster is at {version}; upgrade all members and remove --max-cluster-version"
+                "the cluster runs at version {version}; upgrade all members, or use their release of keelson"
             )));
         }
         let mut request = Request::new(SetMemberAddRequest { set, member: Some(member), is_learner: true });

@@ -237,10 +237,7 @@ async fn report_stored(client: &Client) {
     let mut reports = client.backup_reports();
     let report = reports.backup_stored(server::pb::keelsonpb::BackupStoredRequest {});
     let reason = match tokio::time::timeout(TIMEOUT, report).await {
-        // Older releases have no such metric.
-        Ok(Err(status)) if status.code() != tonic::Code::Unimplemented => {
-            server::client::ClientError::from(status).to_string()
-        }
+        Ok(Err(status)) => server::client::ClientError::from(status).to_string(),
         Ok(_) => return,
         Err(elapsed) => elapsed.to_string(),
     };

@@ -50,7 +50,7 @@ pub(super) fn key(argument: &OsStr, is_escaped: bool) -> Result<Bytes, Failure> 
 pub(super) fn failure(status: &Status) -> Failure {
     match status.code() {
         Code::Unimplemented => Failure::failed(
-            &"the endpoint does not support this command: it is an etcd, or a Keelson without support for cluster version 3; use an upgraded member",
+            &"the endpoint does not support this command: it is an etcd, or a Keelson before 0.1.6",
         ),
         Code::PermissionDenied => {
             Failure::failed(&format!("{}; this command needs the root role", status.message()))

@@ -38,7 +38,7 @@ async fn list(flags: &Flags) -> Result<VersionListResponse, Failure> {
     match super::endpoints::read(&flags.store.store(), list).await?.1 {
         Ok(response) => Ok(response.into_inner()),
         Err(status) if status.code() == tonic::Code::Unimplemented => Err(Failure::failed(
-            &"the endpoint reports no versions: it is an etcd, or a Keelson without support for cluster version 3; use an upgraded member",
+            &"the endpoint reports no versions: it is an etcd, or a Keelson before 0.1.6",
         )),
         Err(status) => Err(ClientError::from(status).into()),
     }

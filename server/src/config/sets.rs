@@ -1,7 +1,6 @@
 //! Validates `--replication-factor` at every start. The additional checks for a new cluster are in
 //! `bootstrap`.
 
-use raft::FormatVersion;
 use raft::sets::SET_SIZES;
 
 use super::flags::Flags;
@@ -15,8 +14,6 @@ pub(super) fn replication_factor(flags: &Flags, given: &[Given]) -> Result<Optio
         return Ok(None);
     } else if !SET_SIZES.contains(&(factor as usize)) {
         "--replication-factor must be 3 or 5, or 0 for one replica set"
-    } else if flags.own.max_cluster_version.0 == FormatVersion::V2.number() {
-        "--replication-factor needs cluster version 3; remove --max-cluster-version"
     } else {
         return Ok(Some(factor));
     };

@@ -501,7 +501,13 @@ fn raft_groups(value: u32, given: &[Given]) -> Result<u32, ConfigError> {
 fn max_cluster_version(value: u32, given: &[Given]) -> Result<FormatVersion, ConfigError> {
     let (oldest, newest) = (FormatVersion::OLDEST, FormatVersion::NEWEST);
     let version = if value == 0 { Some(newest) } else { FormatVersion::supported(value) };
-    let rule = || format!("--max-cluster-version must be 0, or from {oldest} to {newest}");
+    let rule = || match value < oldest.number() {
+        true => format!(
+            "--max-cluster-version={value} cannot be held: this release runs at cluster version {oldest} or later, and its first start \
+             ends a rollback to a lower one. To keep that rollback, stay on 0.1.6; to give it up, set the flag to {oldest} or remove it"
+        ),
+        false => format!("--max-cluster-version must be 0, or from {oldest} to {newest}"),
+    };
     version.ok_or_else(|| broken_rule(given, "max-cluster-version", rule()))
 }
 

@@ -20,5 +20,6 @@ pub(crate) mod version;
 /// The gRPC metadata key with which `Sets.SetMemberAdd` adds a standby. Released messages cannot get a field.
 pub(crate) const STANDBY_KEY: &str = "keelson-standby";
 
-/// The request metadata with the newest cluster version whose admission policies the client can decode.
+/// The request metadata with the newest cluster version whose admission policies the client can decode. Without it,
+/// a member of 0.1.6 leaves rules out of its response.
 pub(crate) const POLICY_VERSION_KEY: &str = "keelson-policy-version";

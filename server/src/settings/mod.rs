@@ -175,8 +175,7 @@ impl Settings {
 
     /// How to complete a store that this member is to start on.
     pub(crate) fn finish_options(&self, bump: raft::Bump) -> raft::FinishOptions {
-        let max_version = self.dialer.build().max_version();
-        raft::FinishOptions { bump, max_version, source_cluster_id: 0, drops_unusable_pins: true }
+        raft::FinishOptions { bump, source_cluster_id: 0, drops_unusable_pins: true }
     }
 
     /// As [`Settings::new_identity`], for data that can be imported only into a single replica set.
@@ -225,8 +224,6 @@ impl Settings {
         // A restart ignores these flags, and must not wait for their names.
         let is_restart = crate::data_dir::has_member(&config.data_dir);
         let bootstrap = config.bootstrap(if is_restart { Resolver::OFFLINE } else { Resolver::patient() });
-        let mut compression = config.compression.clone();
-        compression.is_enabled &= config.max_cluster_version >= raft::FormatVersion::V3;
         Ok(Settings {
             name: config.name.clone(),
             auto_compaction: config.auto_compaction,
@@ -252,7 +249,7 @@ impl Settings {
                 Build::new(KEELSON_VERSION, KEELSON_COMMIT).with_max_version(config.max_cluster_version),
             ),
             replication_factor: config.replication_factor,
-            compression,
+            compression: config.compression.clone(),
             member_rules: MemberRules {
                 strict: config.strict_reconfig_check,
                 learners_max: config.max_learners,

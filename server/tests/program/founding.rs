@@ -35,7 +35,6 @@ async fn six_members_form_sets_in_the_order_listed() {
             "--replication-factor=3 --auto-join --initial-cluster-state=existing",
             "not a multiple",
         ),
-        (&ORDER, "--replication-factor=3 --max-cluster-version=2", "needs cluster version 3"),
     ] {
         let text = refusal(&hosts, order, flags);
         assert!(text.contains(want), "{flags}: {text}");

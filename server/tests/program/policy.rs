@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use server::pb::etcdserverpb as pb;
-use server::pb::keelsonpb::{PolicyGetRequest, PolicySetRequest};
+use server::pb::keelsonpb::PolicySetRequest;
 use tonic::{Code, Status};
 
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
@@ -41,13 +41,12 @@ struct Outcome {
 }
 
 impl Member {
-    /// Starts a member with `flags`, and waits until it is at `cluster_version`.
-    fn start(flags: &[&str], cluster_version: u32) -> Member {
+    /// Starts a member with `flags`.
+    fn start(flags: &[&str]) -> Member {
         let (dir, client) = (tempfile::tempdir().expect("a directory"), port());
         let mut args = member(dir.path(), client, port());
         args.extend(flags.iter().map(|flag| (*flag).to_owned()));
         let (running, log) = Running::ready(&mut keelson(&args));
-        log.find(&format!("\"cluster_version\":{cluster_version}"));
         Member { running, log, address: ([127, 0, 0, 1], client).into(), args, _dir: dir }
     }
 
@@ -120,7 +119,7 @@ async fn eventually<T>(mut check: impl AsyncFnMut() -> Option<T>) -> T {
 
 #[tokio::test]
 async fn a_quota_is_previewed_set_enforced_and_survives_a_restart() {
-    let member = Member::start(&[], raft::FormatVersion::NEWEST.number());
+    let member = Member::start(&[]);
     for key in ["/a/1", "/a/2", "/a/3"] {
         member.put(key, 96).await.expect("no quota yet");
     }
@@ -171,7 +170,7 @@ async fn a_quota_is_previewed_set_enforced_and_survives_a_restart() {
 
 #[tokio::test]
 async fn a_rate_limit_rejects_requests_without_effect() {
-    let member = Member::start(&[], raft::FormatVersion::NEWEST.number());
+    let member = Member::start(&[]);
     member.ok("set -", "rate_limits: [{prefix: /a/, requests_per_second: 1}]\nquotas: [{prefix: /a/}]");
     let mut written = 0;
     let rejected = eventually(async || {
@@ -202,8 +201,8 @@ async fn a_rate_limit_rejects_requests_without_effect() {
 
 #[tokio::test]
 async fn bad_input_is_rejected_with_its_cause() {
-    let member = Member::start(&["--max-cluster-version=2"], 2);
-    assert!(member.ok("", "").starts_with("rules:\n"), "the default policy is active at any version");
+    let member = Member::start(&[]);
+    assert!(member.ok("", "").starts_with("rules:\n"), "the default policy is active");
     for (words, stdin, want) in [
         ("set -", "", "run `keelson policy reset`"),
         ("set /nonexistent/policy.yaml", "", "cannot read /nonexistent/policy.yaml"),
@@ -213,7 +212,6 @@ async fn bad_input_is_rejected_with_its_cause() {
         ("set -", "quotas:\n- prefix:\n  hard_keys: 1\n", "quotas[0].prefix: no value"),
         ("set -", "reserve_percent:\n", "reserve_percent: no value"),
         ("set -", "rules: [{class: bulk}, {class: system}]", "rule 2: it can never match"),
-        ("set - --dry-run", "reserve_percent: 5", "needs cluster version 3"),
     ] {
         assert_fails(&member.policy(words, stdin), want);
     }
@@ -231,7 +229,7 @@ async fn bad_input_is_rejected_with_its_cause() {
 
 #[tokio::test]
 async fn only_root_may_use_it_and_no_policy_locks_root_out() {
-    let member = Member::start(&["--bcrypt-cost=4"], raft::FormatVersion::NEWEST.number());
+    let member = Member::start(&["--bcrypt-cost=4"]);
     let mut auth = AuthClient::new(Connection::new(member.address).await);
     for name in ["root", "alice"] {
         let user = pb::AuthUserAddRequest { name: name.into(), password: "pw".into(), ..Default::default() };
@@ -261,10 +259,12 @@ async fn only_root_may_use_it_and_no_policy_locks_root_out() {
 async fn a_full_store_accepts_heartbeats_unless_the_alarm_is_etcds() {
     for stays in [false, true] {
         let flag = format!("--nospace-alarm-stays={stays}");
-        let member = Member::start(
-            &["--quota-backend-bytes=4MiB", "--log-segment-bytes=1MiB", "--value-compression=false", &flag],
-            raft::FormatVersion::NEWEST.number(),
-        );
+        let member = Member::start(&[
+            "--quota-backend-bytes=4MiB",
+            "--log-segment-bytes=1MiB",
+            "--value-compression=false",
+            &flag,
+        ]);
         let mut keys = 0..;
         let fill = async || member.put(&format!("/fill/{}", keys.next()?), 256 * 1024).await.err();
         assert_eq!(eventually(fill).await.message(), NO_SPACE);
@@ -314,20 +314,10 @@ fn a_closed_pipe_is_no_error_but_a_full_disk_is() {
 }
 
 #[tokio::test]
-async fn the_rules_of_version_9_reach_neither_earlier_clients_nor_earlier_clusters() {
-    let current = Member::start(&[], raft::FormatVersion::NEWEST.number());
+async fn the_shown_policy_has_the_default_rules_and_can_be_set() {
+    let current = Member::start(&[]);
     let shown = current.ok("show", "");
     assert_eq!(shown.matches("kubernetes:").count(), 2, "{shown}");
     assert_eq!(current.ok("set -", &shown), "No changes.\n");
-    let mut earlier_client = PoliciesClient::new(Connection::new(current.address).await);
-    let policy = soon(earlier_client.policy_get(PolicyGetRequest {})).await.unwrap().into_inner().policy;
-    assert!(policy.contains("/registry/leases/") && !policy.contains("kubernetes"), "{policy}");
-    let set = soon(earlier_client.policy_set(PolicySetRequest { policy: policy.clone(), dry_run: false }));
-    assert_eq!(set.await.unwrap().into_inner().previous_policy, policy);
-
-    let held = Member::start(&["--max-cluster-version=8"], 8);
-    let outcome = held.policy("set -", &shown);
-    assert!(outcome.code == Some(1) && outcome.stderr.contains("needs cluster version 9"), "{outcome:?}");
-    assert_eq!(held.ok("reset", ""), "No changes.\n");
-    assert!(!held.ok("set -", "weights: {lists: 9}").contains("rule"));
+    assert!(!current.ok("set -", "weights: {lists: 9}").contains("rule"));
 }

@@ -83,7 +83,6 @@ fn the_policy_is_changed_and_the_reconciler_follows_its_plan() {
     let origin = settings.bootstrap.as_mut().expect("it founds a cluster");
     origin.division = Division { groups: 3, boundaries: vec!["z".to_owned()] };
     served_with(settings, dir, async |running| {
-        // The command fails until the cluster version is raised.
         until(running, "ranges pause", "+ paused: true");
         let tenants = "paused: false\nsplit_bytes: 1MiB\nmerge_bytes: 0\nboundaries:\n- segments: {prefix: /t/, count: 2}\n";
         for (words, want) in [

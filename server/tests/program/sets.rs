@@ -56,7 +56,6 @@ async fn three_members_grow_to_six_and_shrink_again() {
     let all = RangeRequest { key: "a".into(), range_end: "z".into(), ..Default::default() };
     let before = soon(kv.range(all.clone())).await.expect("a list").into_inner().kvs;
 
-    // The command fails until the cluster version is raised.
     until(old, "sets pause", "Moves are paused");
     let [d, e, f, g] = [3, 4, 5, 6].map(|n| members.peer_url(n));
     let add = format!("sets add m3={d} m4={e} m5={f}");

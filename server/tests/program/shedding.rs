@@ -122,7 +122,7 @@ async fn a_member_responds_while_its_disk_stalls_the_raise_of_the_cluster_versio
     let (mut hosts, syncs) = (Hosts::new(""), SlowSyncs::new(Duration::ZERO));
     let stalled = hosts.address(2);
     hosts.spawn(0, 3, "");
-    hosts.start(1, 3, "--max-cluster-version=2");
+    hosts.start(1, 3, "--max-cluster-version=9");
     hosts.logs(0, READY);
     let (_follower, lines) = Running::ready(syncs.apply(&mut hosts.command(2, 3, "")));
 
@@ -130,7 +130,7 @@ async fn a_member_responds_while_its_disk_stalls_the_raise_of_the_cluster_versio
     hosts.kill(1);
     hosts.spawn(1, 3, "");
     until(async || hosts.root().join("m2/IDENTITY.new").exists()).await;
-    assert!(soon(page(stalled, "GET", "/version")).await.text.contains(r#""keelsoncluster":"2""#));
+    assert!(soon(page(stalled, "GET", "/version")).await.text.contains(r#""keelsoncluster":"9""#));
 
     syncs.set_delay(Duration::ZERO);
     lines.find(&format!(r#""cluster_version":{}"#, raft::FormatVersion::NEWEST));

@@ -15,16 +15,7 @@ async fn the_version_is_held_then_raised_and_shown_everywhere() {
         let output = keelson(&["versions".to_owned(), format!("--endpoints={address}")]).args(more).output();
         String::from_utf8(output.expect("it runs").stdout).expect("text")
     };
-    for (flag, version, column) in [
-        ("2", 2, "2 (held; supports 10)"),
-        ("3", 3, "3 (held; supports 10)"),
-        ("4", 4, "4 (held; supports 10)"),
-        ("6", 6, "6 (held; supports 10)"),
-        ("7", 7, "7 (held; supports 10)"),
-        ("8", 8, "8 (held; supports 10)"),
-        ("9", 9, "9 (held; supports 10)"),
-        ("0", 10, "10"),
-    ] {
+    for (flag, version, column) in [("9", 9, "9 (held; supports 10)"), ("0", 10, "10")] {
         let (running, lines) = Running::ready(keelson(&args).env("KEELSON_MAX_CLUSTER_VERSION", flag));
         let first: Value = serde_json::from_str(&lines.find("")).expect("JSON");
         assert_eq!(
@@ -52,9 +43,9 @@ async fn the_version_is_held_then_raised_and_shown_everywhere() {
         running.end("TERM");
     }
     for (flag, want) in [
-        ("3", "(IDENTITY) has format version 10, above --max-cluster-version=3"),
-        ("1", "--max-cluster-version must be 0, or from 2 to 10"),
-        ("11", "--max-cluster-version must be 0, or from 2 to 10"),
+        ("9", "(IDENTITY) has format version 10, above --max-cluster-version=9"),
+        ("8", "To keep that rollback, stay on 0.1.6; to give it up, set the flag to 9"),
+        ("11", "--max-cluster-version must be 0, or from 9 to 10"),
     ] {
         let output = keelson(&args).args(["--max-cluster-version", flag]).output().expect("it runs");
         let said = String::from_utf8_lossy(&output.stderr);

@@ -111,7 +111,7 @@ impl Asker {
 }
 
 /// Probes until the store evaluates the condition that a range is unchanged. The probes are in no history:
-/// the model has no cluster version.
+/// etcd does not evaluate it.
 pub(super) async fn probe_unchanged(mut members: Vec<Client>, known: Arc<Mutex<Knowledge>>) {
     let compare = vec![mixed::unchanged(mixed::plain_key(0), Bytes::new(), i64::MAX - 1)];
     let probe = Request::Txn(Txn { compare, ..Txn::default() });

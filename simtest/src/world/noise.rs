@@ -99,8 +99,7 @@ impl Noise {
             if next == Stage::Settled && store.policy().quotas.is_empty() {
                 self.observed.lock().has_lost_policy = true;
             }
-            // Setting the policy fails while there is no leader, and until the cluster version has been
-            // raised.
+            // Setting the policy fails while there is no leader.
             if store.set_policy(&policy(queue_bytes)).await.is_ok() {
                 self.stage.send_modify(|stage| *stage = next.max(*stage));
             }

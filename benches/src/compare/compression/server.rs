@@ -25,10 +25,6 @@ use crate::load::work::Work;
 pub(super) const TRAINING_PAUSE: Duration = Duration::from_secs(1);
 /// The number of connections, and of concurrent calls on each.
 pub(super) const CALLERS_64: (usize, usize) = (8, 8);
-/// The cluster version from which values are compressed.
-const COMPRESSION_VERSION: f64 = 3.0;
-const VERSION_POLL: Duration = Duration::from_millis(50);
-const VERSION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The running members of a contender.
 pub(super) struct Server {
@@ -62,9 +58,6 @@ impl Server {
         let side = if contender == Contender::Etcd { Side::Etcd } else { Side::Keelson };
         runner::remove(&options.directory)?;
         let members = Members::start(&options, side).await?;
-        if side == Side::Keelson {
-            wait_for_version(&members).await?;
-        }
         Ok(Server { port: members.leader().await?, options, side, members })
     }
 
@@ -163,25 +156,6 @@ pub(super) async fn drive<W: Work + 'static>(
         return Err(Failure::Transport(format!("requests failed: {:?}", tally.errors)));
     }
     Ok(tally)
-}
-
-/// Waits until all members have a cluster version that allows compression: a new cluster raises it after its
-/// first election.
-async fn wait_for_version(members: &Members) -> Result<(), Failure> {
-    let has_it = |port| {
-        let version = scrape(port).and_then(|metrics| metric_sum(&metrics, "keelson_cluster_version"));
-        version.is_some_and(|version| version >= COMPRESSION_VERSION)
-    };
-    let raised = async {
-        while !members.ports().all(has_it) {
-            tokio::time::sleep(VERSION_POLL).await;
-        }
-    };
-    tokio::time::timeout(VERSION_TIMEOUT, raised).await.map_err(|_| {
-        Failure::Transport(format!(
-            "the cluster version did not reach {COMPRESSION_VERSION} in {VERSION_TIMEOUT:?}; compression needs it"
-        ))
-    })
 }
 
 fn segment_bytes(directory: &Path) -> u64 {

@@ -53,7 +53,7 @@ pub struct StoreConfig {
     /// Space that keys may use before the NOSPACE alarm, bytes; 0 and below: no quota.
     pub quota_bytes: i64,
     /// Bytes of log retained only for unavailable members. A member that lacks more installs a snapshot when it
-    /// returns. With several raft groups it takes effect from cluster version 3.
+    /// returns.
     pub kept_log_bytes: u64,
     /// Whether the NOSPACE alarm clears automatically once there is space again; etcd's stays until it is disarmed.
     pub clears_alarms: bool,

@@ -17,7 +17,7 @@ use engine::log::GroupId;
 use super::identity::{Division, Identity};
 use crate::types::request::Member;
 use crate::types::sets::{FIRST_SET, SET_SIZES, SetId};
-use crate::types::{Error, FormatVersion, HOME, Result, codec};
+use crate::types::{Error, HOME, Result, codec};
 
 const FACTOR_SHIFT: u32 = 56;
 const ORDER_SHIFT: u32 = 32;
@@ -62,8 +62,7 @@ impl Identity {
         let ids: Vec<u64> = origin.members.iter().map(|member| member.id).collect();
         let order = u64::from(crc32fast::hash(&codec::encode(&(ids, &origin.division.boundaries))) >> 8);
         origin.cluster_id ^= u64::from(factor) << FACTOR_SHIFT | order << ORDER_SHIFT;
-        (self.format, self.replication_factor, self.set) =
-            (FormatVersion::V3, Some(factor), (place / size) as SetId);
+        (self.replication_factor, self.set) = (Some(factor), (place / size) as SetId);
         Ok(self)
     }
 
@@ -131,9 +130,7 @@ pub fn set_disagreement(cluster_id: u64, other: u64) -> Option<&'static str> {
         0 => {
             "the members list --initial-cluster in different orders, or disagree on --raft-boundaries; set both alike on all"
         }
-        _ => {
-            "the members disagree on --replication-factor, or one runs a release without replica sets; set it alike on all"
-        }
+        _ => "the members disagree on --replication-factor; set it alike on all",
     })
 }
 
@@ -151,7 +148,7 @@ mod tests {
     #[test]
     fn members_groups_and_intervals_go_to_the_sets_in_order() {
         let identity = founder(2, [6, 5, 4, 3, 2, 1]).with_replication_factor(3).unwrap();
-        assert_eq!((identity.set(), identity.format_version()), (1, FormatVersion::V3));
+        assert_eq!(identity.set(), 1);
         let voters = |group| initial_voters(&identity, group).collect::<Vec<_>>();
         assert_eq!([0, 1, 2, 3].map(voters), [[6, 5, 4], [6, 5, 4], [3, 2, 1], [6, 5, 4]]);
         let owners: Vec<_> = initial_intervals(&identity).into_iter().map(|(_, group)| group).collect();

@@ -4,8 +4,8 @@
 //! It includes the store ID, a random number generated when the store was created. A member that lost its data has a
 //! new one, and peers reject it under its old member ID, because it may have forgotten entries that it acknowledged.
 //!
-//! LAYOUT of the file `IDENTITY` (see `sealed_json`): `{"format":2,"store_id":N,"origin":{"cluster_id":N,"member_id":N,
-//! "founds":B,"members":[...]}}`. With replica sets, `"set"` and a founder's `"replication_factor"` follow, and the format is 3.
+//! LAYOUT of the file `IDENTITY` (see `sealed_json`): `{"format":9,"store_id":N,"origin":{"cluster_id":N,"member_id":N,
+//! "founds":B,"members":[...]}}`. With replica sets, `"set"` and a founder's `"replication_factor"` follow.
 
 use bytes::Bytes;
 use engine::KeyRange;
@@ -24,8 +24,6 @@ pub const FILE: &str = "IDENTITY";
 /// The only field of the file while a recovery swaps the stores. Every release rejects a file without a
 /// format.
 const RECOVERING: &str = "recovering";
-/// The format version of a new data directory. It is raised later, with the cluster version.
-const FORMAT: FormatVersion = FormatVersion::V2;
 
 /// A member's IDs, and its cluster's configuration when it first started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,7 +128,7 @@ impl Identity {
     #[must_use]
     pub fn new(origin: Origin, store_id: u64) -> Self {
         Identity {
-            format: FORMAT,
+            format: FormatVersion::OLDEST,
             store_id,
             origin,
             set: FIRST_SET,
@@ -156,7 +154,7 @@ impl Identity {
         }
         let format = value.get("format").and_then(Value::as_u64).unwrap_or(0);
         check_readable(format, &format!("the data directory ({FILE})"))?;
-        if format < FORMAT.number().into() {
+        if format < FormatVersion::default().number().into() {
             return Err(Error::Storage(format!("{FILE}: written by another version of the format")));
         }
         serde_json::from_value(value).map(Some).map_err(|error| Error::Storage(format!("{FILE}: {error}")))
@@ -250,7 +248,7 @@ mod tests {
         identity.store(&disk).unwrap();
         disk.set_room(0);
         assert_eq!(record_set(&identity, &disk, 1), Err(Error::NoSpace));
-        assert_eq!(identity.raise_format(&disk, FormatVersion::V4), Err(Error::NoSpace));
+        assert_eq!(identity.raise_format(&disk, FormatVersion::NEWEST), Err(Error::NoSpace));
     }
 
     #[test]

@@ -12,20 +12,24 @@ use super::identity::Identity;
 use crate::local::require_format;
 use crate::types::{Build, Error, FormatVersion, Result, check_readable};
 
-/// The version information that a member appends to the peer handshake's request or response. Release 1068678
-/// neither sends nor reads it; later releases may append fields.
+/// The oldest release that this one runs beside.
+const OLDEST_PEER: [u32; 3] = [0, 1, 6];
+
+/// The version information that a member appends to the peer handshake's request or response. Later releases
+/// may append fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announcement {
-    /// The lowest format version that the member accepts: the cluster version in its applied state.
+    /// The lowest format version that the member accepts. It is at least the cluster version in its applied state.
     min_version: FormatVersion,
     build: Build,
 }
 
-/// The lowest and highest format version that a peer supports. A peer without an announcement supports only
-/// version 2.
-fn range(announced: Option<&Announcement>) -> (FormatVersion, FormatVersion) {
-    announced
-        .map_or((FormatVersion::V2, FormatVersion::V2), |peer| (peer.min_version, peer.build.max_version()))
+/// Whether a peer's release is older than [`OLDEST_PEER`]. The first releases announce nothing.
+fn is_too_old(announced: Option<&Announcement>) -> bool {
+    announced.is_none_or(|peer| {
+        let numbers: Option<Vec<u32>> = peer.build.release().split('.').map(|it| it.parse().ok()).collect();
+        numbers.is_some_and(|numbers| numbers[..] < OLDEST_PEER[..])
+    })
 }
 
 /// The format versions of this member, its cluster and its peers.
@@ -44,21 +48,42 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// Loads the versions of the member whose directory is `disk`.
+    /// Loads the versions of the stopped member whose directory is `disk`, and changes nothing.
     ///
     /// # Errors
     /// [`Error::Version`] if the directory is marked above what `build` allows; [`Error::Storage`].
-    pub fn open(disk: &dyn Disk, build: &Build) -> Result<Versions> {
+    pub fn load(disk: &dyn Disk, build: &Build) -> Result<Versions> {
         let versions = Versions { build: build.clone(), ..Versions::default() };
         if let Some(identity) = Identity::load(disk)? {
-            versions.check_allowed(
-                identity.format_version(),
-                &format!("the data directory ({})", identity::FILE),
-            )?;
-            // The last process may have ended before its mark was durable.
-            versions.mark(disk, &identity, identity.format_version())?;
+            let what = format!("the data directory ({})", identity::FILE);
+            versions.check_allowed(identity.format_version(), &what)?;
         }
         Ok(versions)
+    }
+
+    /// Loads the versions of a member that starts, and marks its directory with at least
+    /// [`FormatVersion::OLDEST`].
+    ///
+    /// # Errors
+    /// As [`Versions::load`] and [`Versions::mark`].
+    pub fn open(disk: &dyn Disk, build: &Build) -> Result<Versions> {
+        let versions = Versions::load(disk, build)?;
+        if let Some(identity) = Identity::load(disk)? {
+            // Also if it is marked already: the last process may have ended before its mark was durable.
+            versions.mark(disk, &identity, identity.format_version().max(FormatVersion::OLDEST))?;
+        }
+        Ok(versions)
+    }
+
+    /// Whether this member has applied a cluster version that it can run at. Once true, it stays true.
+    pub fn is_supported(&self) -> bool {
+        self.cluster() >= FormatVersion::OLDEST
+    }
+
+    /// Waits until [`Versions::is_supported`].
+    pub async fn until_supported(&self) {
+        // The sender lives as long as this.
+        _ = self.subscribe().wait_for(|version| *version >= FormatVersion::OLDEST).await;
     }
 
     /// Whether the formats of `version` may be written and sent. Once true, it stays true.
@@ -144,28 +169,26 @@ impl Versions {
         self.peers.lock().get(&member)?.as_ref().map(|announced| announced.build.clone())
     }
 
-    /// Whether a peer's binary understands the requests introduced in `version`, even if the peer is
-    /// configured with a lower maximum version.
-    pub fn peer_knows(&self, member: u64, version: FormatVersion) -> bool {
-        self.build_of(member).is_some_and(|build| build.newest_version() >= version)
-    }
-
-    /// Whether a peer's cluster version was at least `version` at its last handshake.
-    pub fn peer_allows(&self, member: u64, version: FormatVersion) -> bool {
-        self.peers.lock().get(&member).is_some_and(|announced| range(announced.as_ref()).0 >= version)
-    }
-
     /// Describes the version conflict with `peer`, but only if this member's binary is the outdated side.
     pub fn outdated(&self, me: u64, peer: u64) -> Option<String> {
-        let (needed, _) = range(self.peers.lock().get(&peer)?.as_ref());
+        let needed = self.peers.lock().get(&peer)?.as_ref()?.min_version;
         self.conflict(me, peer).filter(|_| needed > self.build.max_version())
     }
 
-    /// Describes why this member (`me`) and `peer` have no version in common; `None` if they share a version,
-    /// or have not been in contact. The text is logged on both sides.
+    /// Describes why this member (`me`) cannot run beside `peer`; `None` if it can, or they have not been in
+    /// contact. The text is logged on both sides.
     pub fn conflict(&self, me: u64, peer: u64) -> Option<String> {
-        let theirs = range(self.peers.lock().get(&peer)?.as_ref());
-        let ours = range(Some(&self.announcement()));
+        let announced = self.peers.lock().get(&peer)?.clone();
+        if is_too_old(announced.as_ref()) {
+            let [major, minor, patch] = OLDEST_PEER;
+            return Some(format!(
+                "member {peer:x} runs a release before {major}.{minor}.{patch}, which cannot run beside {}; upgrade all members to \
+                 {major}.{minor}.{patch} first, or stop all members and start them on {0}",
+                self.build.release()
+            ));
+        }
+        let range = |it: Announcement| (it.min_version, it.build.max_version());
+        let (ours, theirs) = (range(self.announcement()), range(announced?));
         let (older, max, needed) = match (ours, theirs) {
             ((min, _), (_, max)) if max < min => (peer, max, min),
             ((_, max), (min, _)) if max < min => (me, max, min),

@@ -483,8 +483,5 @@ impl StateWriter {
 }
 
 fn policy_of(state: &HomeState) -> Arc<Policy> {
-    state
-        .policy
-        .clone()
-        .map_or_else(|| Policy::default().for_version(state.cluster_version).into(), Arc::from)
+    state.policy.clone().map_or_else(Arc::default, Arc::from)
 }

@@ -3,7 +3,6 @@
 //! dictionaries.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use engine::Engine;
 use engine::batch::{Encoder, Op};
@@ -15,7 +14,7 @@ use super::auth::Published;
 use crate::state::Dictionaries;
 use crate::types::auth::Caller;
 use crate::types::request::Put;
-use crate::types::{Error, FormatVersion, Frames, Result, Write};
+use crate::types::{Error, Frames, Result, Write};
 
 /// Maximum number of trained dictionaries that wait to be proposed. Training pauses at this limit.
 const TRAINED_MAX: usize = 16;
@@ -24,8 +23,6 @@ const TRAINED_MAX: usize = 16;
 #[derive(Debug)]
 pub struct ValueCompression {
     pub compressor: Compressor,
-    /// Whether the cluster version allows compressed values.
-    is_allowed: AtomicBool,
     trained: Mutex<VecDeque<Trained>>,
     /// Signalled when a dictionary is trained.
     pub has_trained: Notify,
@@ -35,7 +32,6 @@ impl ValueCompression {
     pub fn new(options: CompressionOptions) -> Self {
         ValueCompression {
             compressor: Compressor::new(options),
-            is_allowed: AtomicBool::new(false),
             trained: Mutex::default(),
             has_trained: Notify::new(),
         }
@@ -43,9 +39,6 @@ impl ValueCompression {
 
     /// The bytes of the values that [`ValueCompression::prepare`] would compress.
     pub fn compressible_bytes(&self, write: &Write) -> usize {
-        if !self.is_allowed.load(Ordering::Acquire) {
-            return 0;
-        }
         let puts = write.expected_puts().filter(|put| self.compressor.is_compressible(&put.key, &put.value));
         puts.map(|put| put.value.len()).sum()
     }
@@ -58,7 +51,7 @@ impl ValueCompression {
         write.expected_puts().filter_map(prepare).collect()
     }
 
-    /// Appends a transaction to `batch`, compressing its values if allowed, and checksumming them. `frames`
+    /// Appends a transaction to `batch`, compressing and checksumming its values. `frames`
     /// only save time: the batch is the same without them. `caller` is `None` for rows moved between sets.
     pub fn encode(
         &self,
@@ -68,11 +61,9 @@ impl ValueCompression {
         auth: &Published,
         caller: Option<&Caller>,
     ) {
-        let is_allowed = self.is_allowed.load(Ordering::Acquire);
         batch.checksummed_txn(ops, |key, value| {
             let may_read = |prefix: &[u8]| may_read(auth, caller, key, prefix);
-            is_allowed
-                .then(|| self.compressor.compress_prepared(key, value, may_read, frames.take_for(value)))?
+            self.compressor.compress_prepared(key, value, may_read, frames.take_for(value))
         });
     }
 
@@ -81,10 +72,6 @@ impl ValueCompression {
     pub fn discard_samples(&self) {
         self.compressor.discard_samples();
         self.trained.lock().clear();
-    }
-
-    pub fn set_cluster_version(&self, version: FormatVersion) {
-        self.is_allowed.store(version >= FormatVersion::V3, Ordering::Release);
     }
 
     /// Switches to the dictionaries of the applied state. The engine must already have that state's writes

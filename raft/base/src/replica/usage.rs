@@ -40,8 +40,7 @@ pub struct Size {
     pub keys: i64,
 }
 
-/// One replica set's usage of a prefix quota. The order of the fields is their encoding. Since format
-/// version 4.
+/// One replica set's usage of a prefix quota. The order of the fields is their encoding.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Share {
     /// `size` includes exactly the changes up to this revision.

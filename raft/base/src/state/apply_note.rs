@@ -7,7 +7,7 @@ use super::effects::Effects;
 use super::home::HomeState;
 use super::note::Note;
 use super::sets::assign;
-use crate::types::policy::Policy;
+use crate::old_formats::default_policy;
 use crate::types::request::{Alarm, AlarmKind};
 
 impl HomeState {
@@ -87,13 +87,11 @@ impl HomeState {
             }
             Note::ClusterVersion(version) => {
                 self.cluster_version = self.cluster_version.max(version);
-                // The default policy depends on the version.
-                effects.policy |= self.policy.is_none();
                 effects.members = true;
             }
             Note::Policy(policy) => {
                 // The default one is not stored, so that it follows later releases.
-                let default = Policy::default().for_version(self.cluster_version);
+                let default = default_policy(self.cluster_version);
                 self.policy = Some(policy).filter(|policy| **policy != default);
                 effects.policy = true;
             }

@@ -16,7 +16,7 @@ use crate::types::request::KeyValue;
 /// Memory overhead of a change beyond its key and value, in bytes.
 pub const CHANGE_OVERHEAD: usize = 96;
 
-/// One change of one key, as watches see it. Sets exchange it since format version 3.
+/// One change of one key, as watches see it. Sets exchange it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyChange {
     pub revision: i64,

@@ -22,6 +22,7 @@ use super::order::Order;
 use super::retire::RetiredGroup;
 use super::sets::Sets;
 use super::successor::{Predecessor, Source};
+use crate::old_formats::records_term_ends;
 use crate::types::policy::Policy;
 use crate::types::request::{Alarm, Member};
 use crate::types::sets::{FIRST_SET, SetId};
@@ -64,7 +65,7 @@ pub struct HomeState {
     pub index: u64,
     /// Raft term of the last entry applied.
     pub term: u64,
-    /// Term and raft index of the last entry of each recent earlier term, oldest first and without a gap. Since format version 6.
+    /// Term and raft index of the last entry of each recent earlier term, oldest first and without a gap.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
     pub(crate) term_ends: VecDeque<(u64, u64)>,
     /// The current revision; 1 on an empty store, as in etcd.
@@ -94,10 +95,10 @@ pub struct HomeState {
     /// The published store ID of each member, by member ID. A member with a different store ID has lost its data. Also
     /// see `forks`.
     pub stores: VecMap<u64, u64>,
-    /// Whether the cluster began with a restore or an import. Only backups read it: releases up to 5bcff03 drop it, so members may differ.
+    /// Whether the cluster began with a restore or an import. Only backups read it: old stores lack it, so members may differ.
     #[serde(default, skip_serializing_if = "is_default")]
     pub imported: bool,
-    /// The clusters that recoveries have replaced by this one, oldest first. Releases up to 0.1.4 drop it, so members may differ.
+    /// The clusters that recoveries have replaced by this one, oldest first. Old stores lack it, so members may differ.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub predecessors: Vec<Predecessor>,
     /// The cluster whose data this one began with. Releases up to 0.1.6 drop it, so members may differ.
@@ -209,7 +210,7 @@ impl HomeState {
 
     /// Makes the entry `(term, index)` the last applied one.
     pub(super) fn advance_to(&mut self, (term, index): (u64, u64)) {
-        if term != self.term && self.cluster_version >= FormatVersion::V6 {
+        if term != self.term && records_term_ends(self.cluster_version) {
             if self.term_ends.len() == TERM_ENDS_MAX {
                 self.term_ends.pop_front();
             }

@@ -59,7 +59,7 @@ pub enum Note {
     /// Users, roles or sessions change.
     Auth(AuthChange),
     /// Assigns revisions to other groups' committed transactions, in this order; each group appears at most once. The
-    /// last item of its batch; up to format version 2, the only one.
+    /// last item of its batch.
     Cuts(Vec<Cut>),
     /// Creates a group.
     Born(GroupId),
@@ -79,24 +79,24 @@ pub enum Note {
     Lead { group: GroupId, member: u64 },
     /// The cluster version is raised. Every member's directory is marked with it already.
     ClusterVersion(FormatVersion),
-    /// The admission policy is replaced. Since format version 3.
+    /// The admission policy is replaced.
     Policy(Box<Policy>),
-    /// Lets `group` attach keys to the lease without involving the home group, until the lease ends. Since format version 3.
+    /// Lets `group` attach keys to the lease without involving the home group, until the lease ends.
     LeaseOpen { id: i64, group: GroupId },
     /// Prevents keys from being attached to lease `id` until `txn` finishes. Logged in a group other than home, in the same batch as the
-    /// transaction's `Lock`. Since format version 3.
+    /// transaction's `Lock`.
     LeaseLock { txn: TxnId, id: i64 },
-    /// A group is to be retired: its ranges move away. Since format version 3.
+    /// A group is to be retired: its ranges move away.
     Drain(GroupId),
-    /// Retires a group that owns no ranges: no cut of it follows. Since format version 3.
+    /// Retires a group that owns no ranges: no cut of it follows.
     Retire(GroupId),
-    /// The range policy is replaced. Since format version 3.
+    /// The range policy is replaced.
     RangePolicy(Box<RangePolicy>),
-    /// Whether the reconciler or an operator chose a boundary or a leader. Since format version 3.
+    /// Whether the reconciler or an operator chose a boundary or a leader.
     Placed(Placed),
-    /// Replica sets change, or keys move between them. Since format version 3.
+    /// Replica sets change, or keys move between them.
     Set(SetNote),
-    /// The current compression dictionaries change. Since format version 3.
+    /// The current compression dictionaries change.
     Dictionary(DictionaryNote),
     /// Raises the revision to this one, and compacts there. Logged once, by the first leader of a restored cluster, in a batch
     /// without transactions. Since format version 10.

@@ -73,29 +73,29 @@ pub enum Command {
     },
     /// Creates a group.
     GroupAdd,
-    /// Replaces the admission policy with this JSON. Since format version 3.
+    /// Replaces the admission policy with this JSON.
     SetPolicy(String),
     /// Locks keys, and a lease that is being revoked, for a cross-group transaction. Sent only to groups
-    /// other than home. Since format version 3.
+    /// other than home.
     LockWithLease(Lock, i64),
-    /// Replaces the range policy with this JSON. Since format version 3.
+    /// Replaces the range policy with this JSON.
     SetRangePolicy(String),
-    /// An action of the range reconciler. Since format version 3.
+    /// An action of the range reconciler.
     RangeStep(Box<Step>),
-    /// Starts the retirement of a group. Since format version 3.
+    /// Starts the retirement of a group.
     GroupRetire(GroupId),
     /// Continues a group's retirement; sent by the draining group's leader. If `replicated` is set, every
-    /// member has the group's log up to that raft index. Since format version 3.
+    /// member has the group's log up to that raft index.
     GroupDrain {
         group: GroupId,
         replicated: Option<u64>,
     },
-    /// Changes replica sets or their moves. Since format version 3.
+    /// Changes replica sets or their moves.
     Set(SetCommand),
     /// Logs the rows of a slice that a transaction moves to the receiving group, which is never the home
-    /// group. Since format version 3.
+    /// group.
     Receive(TxnId, Vec<SentRow>),
-    /// Changes the compression dictionaries. Since format version 3.
+    /// Changes the compression dictionaries.
     Dictionary(DictionaryChange),
 }
 

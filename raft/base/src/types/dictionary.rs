@@ -1,4 +1,4 @@
-//! Defines the request to add or remove a compression dictionary. It requires format version 3.
+//! Defines the request to add or remove a compression dictionary.
 
 use bytes::Bytes;
 use engine::compression::{DictionaryId, Trained};

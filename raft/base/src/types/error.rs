@@ -235,7 +235,7 @@ pub enum Error {
     #[error("invalid policy: {0}")]
     InvalidPolicy(String),
 
-    // Sent only once the cluster version is 3. Nothing was done.
+    // Nothing was done.
     /// The home group cannot be retired.
     #[error("the home group, 0, cannot be retired: its log orders all revisions")]
     HomeGroupRequired,

@@ -58,10 +58,10 @@ pub use kubernetes::Resource;
 pub use kubernetes::resource_of_key;
 pub use lock::{Lock, TxnId};
 pub use monitor::{MemberDates, Monitor};
-pub use policy::{classify_sized, limit_matches, version_needed};
+pub use policy::{classify_sized, limit_matches};
 pub use range_rules::{check_pins, divided_by, path_of, pinned_to, required_boundaries, segment_rules};
 pub use reply::{Reply, Settled};
-pub use request::{required_revision, visit_unchanged};
+pub use request::required_revision;
 pub use spawner::{End, Spawners, run_on, spawn, spawn_on};
 pub use spawner::{Spawner, Task};
 pub use standby::is_standby;
@@ -76,7 +76,6 @@ pub const HOME: engine::log::GroupId = 0;
 pub const TRANSFERS: engine::log::GroupId = u32::MAX;
 
 /// Added to a group's ID, it gives the pseudo group ID of the connection for that group's forwarded writes.
-/// An older release takes it for a group, which only selects the shard that serves the connection.
 pub const WRITES: engine::log::GroupId = 1 << 31;
 
 /// Whether `counts` holds for more than half of `voters`.

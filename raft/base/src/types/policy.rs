@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{FormatVersion, kubernetes};
+use super::kubernetes;
 
 /// Maximum number of rules, and of rate limits, in a policy.
 pub const RULES_MAX: usize = 256;
@@ -98,7 +98,7 @@ pub struct Rule {
     /// The caller must be one of these users. Callers have names only while authentication is on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<String>,
-    /// The request must be of this kind, under any `--etcd-prefix` of one segment. Since cluster version 9.
+    /// The request must be of this kind, under any `--etcd-prefix` of one segment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<Kubernetes>,
 }
@@ -261,15 +261,6 @@ impl Policy {
     pub fn classify(&self, method: Method, keys: &[Keys<'_>], user: Option<&str>) -> (Class, Option<usize>) {
         classify_sized(self, method, keys, user, 0)
     }
-
-    /// This policy for a cluster at `version`: if it has the default rules, they become that version's.
-    #[must_use]
-    pub fn for_version(mut self, version: FormatVersion) -> Policy {
-        if version < FormatVersion::V9 && self.rules == Policy::default().rules {
-            self.rules.retain(|rule| rule.kubernetes.is_none());
-        }
-        self
-    }
 }
 
 /// As [`Policy::classify`], for a request that costs `bytes`.
@@ -282,15 +273,6 @@ pub fn classify_sized(
 ) -> (Class, Option<usize>) {
     let index = policy.rules.iter().position(|rule| rule.matches(method, keys, user, bytes));
     (index.map_or(Class::Default, |index| policy.rules[index].class), index)
-}
-
-/// The lowest cluster version at which this policy can be stored.
-pub fn version_needed(policy: &Policy) -> FormatVersion {
-    if policy.rules.iter().any(|rule| rule.kubernetes.is_some()) {
-        FormatVersion::V9
-    } else {
-        FormatVersion::V3
-    }
 }
 
 impl Rule {
@@ -390,8 +372,8 @@ mod tests {
     }
 
     #[test]
-    fn the_default_rules_recognize_kubernetes_under_any_first_segment_from_version_9() {
-        let (current, earlier) = (Policy::default(), Policy::default().for_version(FormatVersion::V8));
+    fn the_default_rules_recognize_kubernetes_under_any_first_segment() {
+        let current = Policy::default();
         for (method, key, want) in [
             (Method::Write, "/tenant_a/leases/kube-node-lease/n1", Class::System),
             (Method::Get, "/tenant_a/leases/kube-system/kube-scheduler", Class::System),
@@ -410,7 +392,6 @@ mod tests {
         ] {
             let keys = [(key.as_bytes(), &b""[..]); 3];
             assert_eq!(current.classify(method, &keys, None).0, want, "{key}");
-            assert_eq!(earlier.classify(method, &keys, None).0, Class::Default, "{key}");
         }
         let [one, other] = ["/t/masterleases/a", "/t/masterleases/b"].map(|key| (key.as_bytes(), &b""[..]));
         for (keys, bytes, why) in [

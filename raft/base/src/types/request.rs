@@ -148,7 +148,7 @@ impl Compare {
     /// The condition that no key of the range was put or deleted after `revision`. It is false if `revision` is negative or in the
     /// future, or the cluster version is below 7. The transaction may fail with [`crate::types::Error::Compacted`] if `revision` is compacted.
     ///
-    /// A `revision` of `i64::MAX - 1` or more probes for support: it is true from cluster version 7.
+    /// A `revision` of `i64::MAX - 1` or more probes for support: it is true, and false on etcd.
     ///
     /// It is encoded as "the version is less than `i64::MIN + revision`", which is false wherever that encoding is unknown.
     #[must_use]
@@ -215,16 +215,6 @@ impl Txn {
         let is_serializable = |op: &TxnOp| matches!(op, TxnOp::Range(range) if range.serializable);
         self.success.iter().chain(&self.failure).all(is_serializable)
             && self.compare.iter().all(|compare| compare.since().is_none())
-    }
-}
-
-/// Calls `visit` with each [`Compare::unchanged_since`], also of nested transactions.
-pub fn visit_unchanged(txn: &mut Txn, visit: &mut impl FnMut(&mut Compare)) {
-    txn.compare.iter_mut().filter(|compare| compare.since().is_some()).for_each(&mut *visit);
-    for op in txn.success.iter_mut().chain(&mut txn.failure) {
-        if let TxnOp::Txn(nested) = op {
-            visit_unchanged(nested, visit);
-        }
     }
 }
 

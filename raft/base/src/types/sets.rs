@@ -37,8 +37,7 @@ impl Default for MovePace {
     }
 }
 
-/// A request to the home leader about sets. The order of the variants is their encoding. Since format
-/// version 3.
+/// A request to the home leader about sets. The order of the variants is their encoding.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum SetCommand {
     /// Updates the [`MovePace`]; a field that is `None` stays unchanged.

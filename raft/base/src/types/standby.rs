@@ -2,8 +2,8 @@
 //! voters are lost. It is never promoted, and the other members neither wait for it nor read from it.
 //!
 //! The mark is the upper half of the member's ID. So it exists from the entry that adds the member, and every
-//! copy of the member list has it, including etcd's messages, which have no field for it. Members honour it
-//! from format version 8 on. A recovery keeps the ID, but makes the member a voter.
+//! copy of the member list has it, including etcd's messages, which have no field for it.
+//! A recovery keeps the ID, but makes the member a voter.
 
 use super::request::Member;
 

@@ -1,9 +1,13 @@
 //! Format versions: what may be written and sent while members run different releases.
 //!
 //! A FORMAT VERSION names a set of notes (logged changes of state other than keys), peer messages and file
-//! formats. The CLUSTER VERSION is the one in use. It is replicated state, starts at 2, never falls, and is
-//! raised once every member allows a higher one (`cluster::version`). Members exchange their ranges of
-//! versions in the peer handshake, and reject a peer whose range does not overlap theirs (`local::versions`).
+//! formats. The CLUSTER VERSION is the one in use. It is replicated state, never falls, and is raised once
+//! every member allows a higher one (`cluster::version`). Members exchange their ranges of versions in the
+//! peer handshake, and reject a peer whose range does not overlap theirs (`local::versions`).
+//!
+//! A member speaks no version below [`FormatVersion::OLDEST`], but opens the data of all (`old_formats`). A new
+//! or old state below that version is raised to it by the first batch of the home leader, without asking the
+//! other members: every peer that passes the handshake supports it.
 //!
 //! TO ADD A FORMAT: add a constant to [`FormatVersion`] and make it [`FormatVersion::NEWEST`]. Write or send
 //! the new format only if `Versions::allows` returns true for that constant; other crates call
@@ -11,8 +15,10 @@
 //! the entry that raises the cluster version. `raft/src/golden.rs` requires test data for the new format.
 //!
 //! INVARIANTS
-//! * Before the entry that raises the cluster version is proposed, the directory of every member is marked
-//!   with the new version. A member that joins later marks its directory before it copies anything, and a
+//! * A member marks its directory with the oldest version before it joins its peers, and evaluates or submits
+//!   no request until it has applied that version.
+//! * Before the entry that raises the cluster version further is proposed, the directory of every member is
+//!   marked with the new version. A member that joins later marks its directory before it copies anything, and a
 //!   founder that starts later before it serves.
 //! * A binary opens no directory that is marked above its maximum. So no member that has served is ever
 //!   given an entry that it cannot decode.
@@ -30,34 +36,16 @@ const LABEL_BYTES_MAX: usize = 64;
 pub struct FormatVersion(u32);
 
 impl FormatVersion {
-    /// The formats of release 1068678, which reports no version.
-    pub const V2: FormatVersion = FormatVersion(2);
-    /// Adds the cluster version and the admission policy to the log and to the stored state.
-    pub const V3: FormatVersion = FormatVersion(3);
-    /// Adds peer messages for the limits of replica sets, and encrypted and offline backups.
-    pub const V4: FormatVersion = FormatVersion(4);
-    /// Adds the peer messages by which a store is rebuilt from several members. Version 5 changes only
-    /// embedded stores.
-    pub const V6: FormatVersion = FormatVersion(6);
-    /// Adds a peer's promise to keep its store for a member that discards its own: one message, and the file
-    /// `KEEPING`. Cross-group transactions share the keys that they only read, and may compare a range's last
-    /// change.
-    pub const V7: FormatVersion = FormatVersion(7);
-    /// Adds the peer message that cancels forwarded writes. A lock on a lease can cover all of the lease's keys.
-    /// A learner can be a standby.
-    pub const V8: FormatVersion = FormatVersion(8);
-    /// Adds the peer messages by which a member copies a store in the order of its files, and one that
-    /// announces a requested leadership transfer. Others report the log that a replica set retains for a lagging
-    /// member, and pace repeated rebuilds. A rule of the admission policy can have the condition `kubernetes`.
+    /// The formats of release 0.1.6.
     pub const V9: FormatVersion = FormatVersion(9);
     /// Adds the note by which the first leader of a restored cluster raises its revision.
     pub const V10: FormatVersion = FormatVersion(10);
     /// The lowest version that this binary can run a cluster at.
-    pub const OLDEST: FormatVersion = FormatVersion::V2;
+    pub const OLDEST: FormatVersion = FormatVersion::V9;
     /// The highest version that this binary supports.
     pub const NEWEST: FormatVersion = FormatVersion::V10;
 
-    /// The version with this number, if this binary supports it.
+    /// The version with this number, if this binary can run a cluster at it.
     #[must_use]
     pub fn supported(number: u32) -> Option<FormatVersion> {
         Some(FormatVersion(number)).filter(|version| (Self::OLDEST..=Self::NEWEST).contains(version))
@@ -80,20 +68,21 @@ impl FormatVersion {
 /// # Errors
 /// [`crate::types::Error::Version`].
 pub fn check_readable(number: u64, what: &str) -> crate::types::Result<()> {
-    let (oldest, newest) = (FormatVersion::OLDEST, FormatVersion::NEWEST);
+    let newest = FormatVersion::NEWEST;
     if number <= newest.0.into() {
         return Ok(());
     }
     Err(crate::types::Error::Version(format!(
-        "{what} has format version {number}, but this binary supports versions {oldest} to {newest}; use the release that \
+        "{what} has format version {number}, but this binary supports versions up to {newest}; use the release that \
          wrote it, or a newer one. To downgrade, save a snapshot with that release (etcdctl snapshot save) and load it with \
          `keelson import`"
     )))
 }
 
 impl Default for FormatVersion {
+    /// The version of an empty state, and of a stored one that records none.
     fn default() -> Self {
-        FormatVersion::V2
+        FormatVersion(2)
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! With several replica sets, the same home entries share their segments with different groups in each set, and
 //! can cost one set far more than the home leader's. Free space differs within a set too. So while a member lags,
-//! the home leader polls the other voters for their costs. That requires cluster version 9.
+//! the home leader polls the other voters for their costs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::replica::AppliedState;
 use crate::transport::{Lane, Links, kinds};
-use crate::types::{FormatVersion, HOME, codec, spawn};
+use crate::types::{HOME, codec, spawn};
 
 /// The cost of retaining the log for one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,7 +84,7 @@ impl LogCosts {
             lagging.iter().map(|(member, has)| (*member, self.local(group, *has))).collect();
         let applied = &self.applied;
         let may_differ = costs.values().any(|cost| applied.is_divided() || cost.is_over_limit);
-        if !may_differ || group != HOME || applied.cluster_version() < FormatVersion::V9 {
+        if !may_differ || group != HOME {
             return costs;
         }
         if !self.is_polling.swap(true, Ordering::SeqCst) {

@@ -9,7 +9,7 @@
 //! so purging it also waits for a majority of every other set that has a group: otherwise that set would have
 //! no member to copy from.
 //!
-//! The voters are polled on demand, and only while a member lags too far. Polling requires cluster version 3.
+//! The voters are polled on demand, and only while a member lags too far.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 //! connection closes, all pending requests of its session fail.
 //!
 //! COMMIT NOTICES are requests without entries. One is held until it is due (see `notices`), and dropped if another request comes first.
-//! At cluster version 3 it gets no response, and a group other than home sends none: its entries are applied by a cut, and the home
+//! It gets no response, and a group other than home sends none: its entries are applied by a cut, and the home
 //! leader gets a report. openraft matches responses by log id, not by count.
 //!
 //! HEARTBEATS. openraft sends the next one only after the response to the last. While that is late, the heartbeat is repeated, so that the
@@ -45,9 +45,8 @@ use super::notices::{Awaited, NoticeTimer};
 use super::reversions::{Reversions, Sent};
 use super::types::TypeConfig;
 use super::wire;
-use crate::replica::AppliedState;
 use crate::transport::{Answer, CallError, Lane, Link, Links};
-use crate::types::{FormatVersion, HOME};
+use crate::types::HOME;
 
 /// Maximum number and bytes of append requests that await a response. The number exceeds the depth of an evaluator's
 /// pipeline, including a commit notice for each batch.
@@ -61,7 +60,6 @@ pub(super) struct Network {
     pub(super) links: Arc<Links>,
     pub(super) group: GroupId,
     pub(super) reversions: Arc<Reversions>,
-    pub(super) applied: Arc<AppliedState>,
     pub(super) awaited: Arc<Awaited>,
     pub(super) clock: Arc<Clock>,
     pub(super) leading: Arc<Leading>,
@@ -99,7 +97,6 @@ impl Network {
             group: self.group,
             target,
             reversions: Arc::clone(&self.reversions),
-            applied: Arc::clone(&self.applied),
             awaited: Arc::clone(&self.awaited),
             clock: Arc::clone(&self.clock),
             leading: Arc::clone(&self.leading),
@@ -116,7 +113,6 @@ pub(super) struct Peer {
     group: GroupId,
     target: u64,
     reversions: Arc<Reversions>,
-    applied: Arc<AppliedState>,
     awaited: Arc<Awaited>,
     clock: Arc<Clock>,
     leading: Arc<Leading>,
@@ -171,7 +167,6 @@ struct Session<S> {
     group: GroupId,
     target: u64,
     reversions: Arc<Reversions>,
-    applied: Arc<AppliedState>,
     clock: Arc<Clock>,
     link: Link,
     /// The source of requests; `None` once it has ended.
@@ -254,7 +249,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
                 held.map_or(Ok(()), |request| self.send(request))
             }
             Some(request) if request.entries.is_empty() => {
-                self.is_notice_pending = self.group == HOME || !self.is_version_3();
+                self.is_notice_pending = self.group == HOME;
                 self.held = Some(request);
                 Ok(())
             }
@@ -276,18 +271,11 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
     fn send_notice(&mut self) -> io::Result<()> {
         self.is_notice_pending = false;
         let notice = self.held.take().expect("a notice is pending");
-        if !self.is_version_3() {
-            return self.send(notice);
-        }
         self.notices.sending(&notice);
         // If it is lost or rejected, the next heartbeat makes up for it.
         self.link.send_one_way(wire::APPEND, wire::encode_append(self.group, notice.clone())?);
         self.held = Some(notice);
         Ok(())
-    }
-
-    fn is_version_3(&self) -> bool {
-        self.applied.cluster_version() >= FormatVersion::V3
     }
 
     /// Converts a response for openraft, which retries an unreachable member after a pause, and other failures at once.
@@ -363,7 +351,6 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             group: self.group,
             target: self.target,
             reversions: Arc::clone(&self.reversions),
-            applied: Arc::clone(&self.applied),
             clock: Arc::clone(&self.clock),
             link: self.appends.clone(),
             input: Some(input),

@@ -6,14 +6,13 @@
 //!
 //! | follower | its notice |
 //! | --- | --- |
-//! | has watchers, several groups, or format version 2 | is sent at once |
+//! | has watchers, or several groups | is sent at once |
 //! | waits for an index that this leader named in a response | is sent at once ([`Awaited`]) |
 //! | is idle, and the last two appends were less than [`DELAY_MAX`] apart | waits for the next append, at most until [`DELAY_MAX`] after the last |
 //! | is idle, and writes are rarer | is sent at once: no append is likely to replace it |
 //!
-//! Each append response says whether the follower is idle: it has no watchers, there is one raft group, and
-//! the cluster version is at least 3. Safety does not depend on any of this: to raft, a
-//! notice is only late or lost.
+//! Each append response says whether the follower is idle: it has no watchers, and there is one raft group.
+//! Safety does not depend on any of this: to raft, a notice is only late or lost.
 
 use std::pin::Pin;
 use std::time::Duration;

@@ -130,7 +130,8 @@ pub(crate) fn missing(lines: &[[&str; 3]], codecs: &[Codec], others: Vec<String>
     let mut needed = others;
     for Codec { name, variants, .. } in codecs {
         needed.push((*name).to_owned());
-        needed.extend(variants.iter().map(|variant| format!("{name}::{variant}")));
+        let sent = variants.iter().filter(|variant| !variant.starts_with("Retired"));
+        needed.extend(sent.map(|variant| format!("{name}::{variant}")));
     }
     needed.retain(|needed| !present.contains(needed));
     needed

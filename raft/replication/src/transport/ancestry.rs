@@ -41,8 +41,7 @@ impl Ancestry {
     }
 }
 
-/// A recovered cluster's ID, and those of the clusters that it has replaced. Releases up to 0.1.4 send none,
-/// and ignore it.
+/// A recovered cluster's ID, and those of the clusters that it has replaced.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Descent {
     magic: u32,

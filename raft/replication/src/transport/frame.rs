@@ -13,7 +13,7 @@ use std::io::{self, IoSlice};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
-/// The id of a request that gets no response. Since format version 3.
+/// The id of a request that gets no response.
 pub(super) const ONE_WAY: u64 = 0;
 const HEADER_BYTES: usize = 17;
 /// Maximum body length. A longer one is a protocol error.

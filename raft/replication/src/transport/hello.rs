@@ -15,15 +15,15 @@
 //! one. It could then never request that peer's vote, and without a leader it would never learn the address.
 //!
 //! VERSIONS. A hello and its response end with an [`Announcement`] of the sender's range of format versions.
-//! Each side rejects the other if their ranges do not overlap. Release 1068678 ignores these trailing bytes,
-//! but requires the handshake version to equal [`FORMAT`], so that constant must not change.
+//! Each side rejects the other if their ranges do not overlap, or its release is too old. A rejection must stay
+//! readable for that side, so [`FORMAT`] and the front of both messages never change.
 //!
 //! GROUPS. The hello of a connection for a group other than home has that group's id after the announcement.
 //! The ID only selects the shard that runs the connection, so a member that ignores it still serves the
 //! connection correctly. A member of a forced cluster always sends the ID, followed by its fork digest.
 //!
 //! ELECTION TIMEOUT. A response has the sender's election timeout in milliseconds after the announcement, for
-//! leader placement. Releases up to 0.1.4 send none, and ignore it.
+//! leader placement.
 //!
 //! RECOVERIES. In a rejection by a member of a recovered cluster, its [`Descent`] follows the announcement. A
 //! hello to member [`NO_MEMBER`] serves only to get that rejection.
@@ -75,8 +75,7 @@ pub enum Refused {
     /// Any other reason for the rejection, as text.
     #[error("{0}")]
     For(String),
-    /// The two members have no format version in common. Sent as [`Refused::For`], which release 1068678 can
-    /// decode.
+    /// The two members have no format version in common. Sent as [`Refused::For`].
     #[error("{0}")]
     #[serde(skip)]
     Version(String),
@@ -142,8 +141,7 @@ impl fmt::Debug for Us {
     }
 }
 
-/// The dialling side's handshake request, followed by its peer URLs. Builds that send no URLs also ignore
-/// trailing bytes.
+/// The dialling side's handshake request, followed by its peer URLs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Hello {
     magic: u32,
@@ -194,7 +192,7 @@ pub(super) fn with_election_timeout((judged, welcome): Verdict, timeout: Duratio
     (judged, postcard::to_extend(&timeout_ms, welcome).expect("plain data"))
 }
 
-/// The election timeout in a handshake response; `None` if the peer sent none.
+/// The election timeout in a handshake response; `None` if it is malformed.
 pub(super) fn election_timeout_of(welcome: &[u8]) -> Option<Duration> {
     let (.., timeout_ms) = postcard::from_bytes::<(Welcome, Announcement, u64)>(welcome).ok()?;
     Some(Duration::from_millis(timeout_ms))
@@ -287,22 +285,19 @@ impl Us {
                 self.cluster_id, hello.cluster_id
             ));
         }
-        let (urls, rest) = match postcard::take_from_bytes(rest) {
-            Ok((urls, rest)) => (Some(urls), rest),
-            Err(_) if rest.is_empty() => (None, rest),
-            Err(_) => return refused("malformed URLs in handshake request"),
+        let Ok((urls, rest)) = postcard::take_from_bytes(rest) else {
+            return refused("malformed URLs in handshake request");
         };
         let fork_digest = postcard::from_bytes::<(Announcement, GroupId, u64)>(rest).map_or(0, |it| it.2);
-        if self.ancestry.excludes(hello.from, fork_digest) {
-            return refused(&format!(
-                "member {:x} is unknown to this cluster, which was forced; if it belongs to the old cluster, stop it for good, and \
-                 if it was added since, upgrade it",
-                hello.from
-            ));
-        }
         // Check versions before the store ID is persisted: a rejected member may return upgraded, with an
         // empty directory.
         self.negotiate(hello.from, announcement(rest)?)?;
+        if self.ancestry.excludes(hello.from, fork_digest) {
+            return refused(&format!(
+                "member {:x} is unknown to this cluster, which was forced; if it belongs to the old cluster, stop it for good",
+                hello.from
+            ));
+        }
         if hello.to != self.member_id {
             return refused(&format!("this is member {:x}, not {:x}", self.member_id, hello.to));
         }
@@ -311,9 +306,7 @@ impl Us {
             (self.shut_out)(&Refused::Wiped(self.member_id));
             return Err(Refused::Wiped(self.member_id));
         }
-        if let Some(urls) = urls {
-            (self.reached_at)(hello.from, urls);
-        }
+        (self.reached_at)(hello.from, urls);
         Ok(hello.from)
     }
 
@@ -358,12 +351,8 @@ impl Us {
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use engine::disk::MemoryDisk;
-
     use super::*;
     use crate::golden;
-    use crate::local::{Identity, Origin};
-    use crate::types::FormatVersion;
 
     fn us(cluster_id: u64, member_id: u64, store_id: u64) -> Us {
         let known = |id, store| match id {
@@ -389,7 +378,7 @@ mod tests {
             (us(7, 2, 21), 1, Err("lost its data"), "a member on another store"),
             (us(7, 5, 50), 1, Err("permanently removed"), "one that was removed"),
         ] {
-            let (judged, answer) = here.judge(&Hello::new(&from, to).encode(&[]));
+            let (judged, answer) = here.judge(&from.hello(to));
             let welcomed = from.welcomed(to, &answer);
             match want {
                 Ok(member) => {
@@ -414,14 +403,14 @@ mod tests {
         let shut_out = Arc::new(move |_: &Refused| noted.store(true, Ordering::SeqCst));
         for (from, want) in [(us(7, 4, 40), false), (us(7, 5, 50), true), (us(7, 2, 21), true)] {
             let from = Us { shut_out: Arc::clone(&shut_out) as _, ..from };
-            let (_, answer) = us(7, 1, 10).judge(&Hello::new(&from, 1).encode(&[]));
+            let (_, answer) = us(7, 1, 10).judge(&from.hello(1));
             assert_eq!(from.welcomed(1, &answer).is_err(), want, "member {}", from.member_id);
             assert_eq!(told.swap(false, Ordering::SeqCst), want, "member {}", from.member_id);
         }
         // Also if it is dialled: one that founded the cluster alone knows of nobody else.
         let wiped = Us { shut_out, ..us(7, 2, 21) };
         let whole = Us { shut_out: Arc::clone(&wiped.shut_out), ..us(7, 1, 10) };
-        let (judged, answer) = wiped.judge(&Hello::new(&whole, 2).encode(&[]));
+        let (judged, answer) = wiped.judge(&whole.hello(2));
         assert_eq!((judged, told.swap(false, Ordering::SeqCst)), (Err(Refused::Wiped(2)), true));
         whole.welcomed(2, &answer).expect_err("it is wiped");
         assert!(!told.load(Ordering::SeqCst), "who dials it is not");
@@ -429,7 +418,7 @@ mod tests {
 
     #[test]
     fn a_member_that_lost_its_data_is_not_dialled_either() {
-        let (_, answer) = us(7, 2, 21).judge(&Hello::new(&us(7, 1, 10), 2).encode(&[]));
+        let (_, answer) = us(7, 2, 21).judge(&us(7, 1, 10).hello(2));
         let refused = us(7, 1, 10).welcomed(2, &answer).expect_err("its store is another");
         assert!(refused.to_string().contains("lost its data"));
     }
@@ -439,48 +428,45 @@ mod tests {
         let told = Arc::new(parking_lot::Mutex::new(Vec::new()));
         let book = Arc::clone(&told);
         let here = Us { reached_at: Arc::new(move |id, urls| book.lock().push((id, urls))), ..us(7, 1, 10) };
-        let urls = ["http://four:2380".to_owned()];
-        here.judge(&Hello::new(&us(7, 4, 40), 1).encode(&urls)).0.expect("it is let in");
-        here.judge(&Hello::new(&us(7, 5, 50), 1).encode(&urls)).0.expect_err("it was removed");
-        // As from a build that says nothing of URLs.
-        let plain = postcard::to_allocvec(&Hello::new(&us(7, 2, 20), 1)).expect("plain data");
-        here.judge(&plain).0.expect("it is let in");
-        assert_eq!(*told.lock(), [(4, urls.to_vec())]);
-        let whole = Hello::new(&us(7, 4, 40), 1).encode(&urls);
-        assert!(postcard::from_bytes::<Hello>(&whole).is_ok(), "such builds understand this one");
+        let urls = || vec!["http://four:2380".to_owned()];
+        let hello_from = |us: Us| Us { urls: Arc::new(urls), ..us }.hello(1);
+        here.judge(&hello_from(us(7, 4, 40))).0.expect("it is let in");
+        here.judge(&hello_from(us(7, 5, 50))).0.expect_err("it was removed");
+        assert_eq!(*told.lock(), [(4, urls())]);
     }
 
     #[test]
-    fn release_1068678_is_a_peer_until_the_cluster_version_is_raised() {
-        let (old_hello, old_welcome) = (golden::bytes_of("HELLO"), golden::bytes_of("HELLO.response"));
-        let urls = Arc::new(|| vec!["http://p:2380".to_owned()]);
-        let (one, two) = (us(7, 1, 10), Us { urls, met: Arc::new(|_| Some(10)), ..us(7, 2, 20) });
-        // It reads the front of each message, and ignores the rest.
-        assert!(two.hello(1).starts_with(&old_hello));
-        let (judged, welcome) = one.judge(&old_hello);
-        assert_eq!(judged, Ok(2));
-        assert!(welcome.starts_with(&old_welcome));
-        two.welcomed(1, &old_welcome).unwrap();
-        assert!(!one.versions.peer_knows(2, FormatVersion::V3));
+    fn a_release_before_0_1_6_is_rejected_with_the_way_to_upgrade() {
+        let (here, way) =
+            (us(7, 1, 10), "upgrade all members to 0.1.6 first, or stop all members and start them on");
+        // Release 1068678 announces nothing, and reads only the front of the response.
+        let told: Welcome = postcard::from_bytes(&here.judge(&golden::bytes_of("HELLO")).1).unwrap();
+        assert!(matches!(&told, Err(Refused::For(text)) if text.contains(way)), "{told:?}");
+        let dialled = us(7, 2, 20).welcomed(1, &golden::bytes_of("HELLO.response"));
+        assert!(dialled.unwrap_err().to_string().contains(way));
 
-        let identity = Identity::new(Origin::alone(7, crate::types::request::Member::default()), 1);
-        for us in [&one, &two] {
-            us.versions.advance(&MemoryDisk::new(), &identity, FormatVersion::V3).unwrap();
+        for (release, max, want) in [
+            ("0.1.4", 8_u32, Some(way)),
+            ("0.1.5", 9, Some(way)),
+            ("0.1.6", 8, Some("supports cluster versions up to 8, but the cluster requires 9")),
+            ("0.1.6", 9, None),
+            ("0.1.10", 9, None),
+        ] {
+            // A later release may announce more.
+            let announcement = (2_u32, (9_u32, max, release, "commit"), "more");
+            let hello = postcard::to_extend(&announcement, golden::bytes_of("HELLO")).unwrap();
+            let welcome = postcard::to_extend(&announcement, golden::bytes_of("HELLO.response")).unwrap();
+            let accepted = here.judge(&hello).0.err().map(|it| it.to_string());
+            let dialled = us(7, 2, 20).welcomed(1, &welcome).err().map(|it| it.to_string());
+            for reason in [accepted, dialled] {
+                let is_right = reason
+                    .as_ref()
+                    .zip(want)
+                    .map_or(reason.as_deref() == want, |(it, want)| it.contains(want));
+                assert!(is_right, "{release}, held at {max}: {reason:?}");
+            }
         }
-        let reason = "supports cluster versions up to 2, but the cluster requires 3";
-        let told: Welcome = postcard::from_bytes(&one.judge(&old_hello).1).unwrap();
-        assert!(
-            matches!(told, Err(Refused::For(text)) if text.contains(reason)),
-            "in a form that it decodes"
-        );
-        assert!(two.welcomed(1, &old_welcome).unwrap_err().to_string().contains(reason));
-
-        // A later release may announce more.
-        let (judged, welcome) = one.judge(&[two.hello(1), b"more".to_vec()].concat());
-        assert_eq!(judged, Ok(2));
-        two.welcomed(1, &welcome).unwrap();
-        assert!(one.versions.peer_knows(2, FormatVersion::V3));
-        let cut = one.judge(&[old_hello, vec![3]].concat()).0;
+        let cut = here.judge(&[golden::bytes_of("HELLO"), vec![3]].concat()).0;
         assert!(cut.unwrap_err().to_string().contains("malformed announcement"));
     }
 
@@ -492,18 +478,14 @@ mod tests {
         assert_eq!(welcome, [&earlier[..], &[0xac, 0x02]].concat());
         from.welcomed(1, &welcome).unwrap();
         assert_eq!(election_timeout_of(&welcome), Some(timeout));
-        assert_eq!(election_timeout_of(&earlier), None, "release 0.1.4");
-        assert_eq!(election_timeout_of(&golden::bytes_of("HELLO.response")), None, "release 1068678");
     }
 
     #[test]
     fn a_hello_names_a_group_other_than_home_at_its_end() {
         let (here, from) = (us(7, 1, 10), us(7, 2, 20));
-        for (hello, want, why) in [
-            (from.hello_for(1, HOME), HOME, "the home group"),
-            (from.hello_for(1, 3), 3, "another group"),
-            (golden::bytes_of("HELLO"), HOME, "release 1068678"),
-        ] {
+        for (hello, want, why) in
+            [(from.hello_for(1, HOME), HOME, "the home group"), (from.hello_for(1, 3), 3, "another group")]
+        {
             assert_eq!((here.judge(&hello).0, group_of(&hello)), (Ok(2), want), "{why}");
         }
         assert_eq!(from.hello_for(1, HOME), from.hello(1));
@@ -521,7 +503,7 @@ mod tests {
             (4, 9, true, "it was added to the forced cluster while this member was down"),
             (4, 0, false, "it was added to the old cluster"),
             (4, 8, false, "the old cluster was forced too"),
-            (2, 0, true, "a listed member of an earlier release"),
+            (2, 0, true, "a listed member that has yet to apply the force"),
         ] {
             for group in [HOME, 3] {
                 let hello = forked(us(7, from, from * 10), digest).hello_for(1, group);
@@ -548,7 +530,7 @@ mod tests {
             assert_eq!(
                 response,
                 [&earlier[..], &descent, &[0xe8, 0x07]].concat(),
-                "release 0.1.4 reads the front"
+                "the descent precedes the election timeout"
             );
         }
         assert!(descent_of(&here.judge(&us(7, 2, 20).hello(1)).1).is_none(), "only a rejection has one");

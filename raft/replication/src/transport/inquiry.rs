@@ -13,7 +13,7 @@ use crate::types::{Boxed, boxed, dial};
 
 impl Links {
     /// The ID of the cluster at `urls`, if that is another cluster with a predecessor in common with this one.
-    /// `None` also if it does not respond, or runs a release up to 0.1.4.
+    /// `None` also if it does not respond.
     pub fn rival_at(&self, urls: Vec<String>) -> Boxed<'_, Option<u64>> {
         boxed(async move {
             let inquiry = async {

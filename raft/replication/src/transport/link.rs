@@ -38,7 +38,7 @@ use super::hello::{Us, election_timeout_of};
 use super::port::{ALIVE, CANCEL, CONNECT_TIMEOUT, HELLO};
 use super::traffic::Counts;
 use super::{Lane, kinds};
-use crate::types::{Connection, Dialer, FormatVersion, HOME, WRITES, codec, dial};
+use crate::types::{Connection, Dialer, HOME, WRITES, codec, dial};
 
 /// Maximum bytes of requests that wait to be written.
 pub(super) const QUEUED_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -196,8 +196,7 @@ impl Link {
         answer
     }
 
-    /// Sends a request like [`Link::send`], but it gets no response, and may be lost unnoticed. Only at
-    /// cluster version 3.
+    /// Sends a request like [`Link::send`], but it gets no response, and may be lost unnoticed.
     pub fn send_one_way(&self, kind: u8, body: Vec<Bytes>) {
         self.enqueue(Call::one_way(kind, body));
     }
@@ -227,8 +226,7 @@ impl Link {
         *self.connected.borrow()
     }
 
-    /// The peer's election timeout as of the last connection; `None` before the first, or if the peer runs a
-    /// release that sends none.
+    /// The peer's election timeout as of the last connection; `None` before the first.
     pub fn election_timeout(&self) -> Option<Duration> {
         *self.election_timeout.lock()
     }
@@ -403,7 +401,7 @@ impl Keeper {
     /// Whether the peer is notified of cancelled requests. This applies only to forwarded writes: a lease
     /// renewal, for example, must take effect even if its client gives up.
     fn passes_on_cancellations(&self) -> bool {
-        self.lane == Lane::Requests && self.group >= WRITES && self.us.versions.allows(FormatVersion::V8)
+        self.lane == Lane::Requests && self.group >= WRITES
     }
 
     /// The probe schedule for a new connection.

@@ -29,7 +29,7 @@ pub(super) const HELLO: u8 = 0;
 /// Kind of a keepalive frame, sent while requests are arriving or in progress. It has no ID.
 pub(super) const ALIVE: u8 = u8::MAX;
 /// Kind of a one-way frame with the IDs of requests whose callers no longer wait. Each one that is still in
-/// progress is dropped, and gets an empty response. Since format version 8.
+/// progress is dropped, and gets an empty response.
 pub(super) const CANCEL: u8 = 254;
 /// Maximum number of requests in progress on a connection.
 pub(super) const UNDER_WAY_MAX: usize = 8192;

@@ -120,7 +120,7 @@ impl FitnessMonitor {
     fn sends_slowly(&self, group: &Group) -> bool {
         let appends = group.sustained_appends();
         let is_explained = |voter: u64, took| match self.peer(voter) {
-            Some(Probed { details: Some(theirs), round_trip, .. }) => {
+            Some(Probed { details: theirs, round_trip, .. }) => {
                 !is_much_slower(took, round_trip + theirs.syncs.current())
             }
             _ => true,
@@ -175,13 +175,12 @@ impl FitnessMonitor {
     }
 
     fn details(&self, member: u64) -> Option<Details> {
-        self.peer(member).filter(|peer| !peer.theirs.is_withdrawn())?.details
+        Some(self.peer(member).filter(|peer| !peer.theirs.is_withdrawn())?.details)
     }
 }
 
 /// Whether a disk sync pending for `age` is a stall: it has taken longer than an election timeout plus twice
 /// the peer's current sync time.
 pub(super) fn is_stall(age: Duration, election: Duration, peer: &Probed) -> bool {
-    let theirs = peer.details.as_ref().map_or(Duration::ZERO, |details| details.syncs.current());
-    age.saturating_sub(election) / 2 > theirs
+    age.saturating_sub(election) / 2 > peer.details.syncs.current()
 }

@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep};
 use super::router::Router;
 use crate::consensus::{Group, GroupSet};
 use crate::transport::{Lane, kinds};
-use crate::types::{Boxed, Error, FormatVersion, HOME, boxed, codec};
+use crate::types::{Boxed, Error, HOME, boxed, codec};
 pub(crate) use disk_probe::DiskProbe;
 use place::{LedGroup, Reason, View, place};
 #[cfg(test)]
@@ -115,7 +115,7 @@ impl Leaders {
         let Some(term) = self.groups.home.leads_in() else { return };
         if to == self.groups.home.member() {
             self.probe.note_requested(term);
-        } else if self.probe.applied.cluster_version() >= FormatVersion::V9 {
+        } else {
             // Raft's transfer request follows on the same connection.
             let link = self.probe.links.to(to, Lane::Control);
             link.send_one_way(kinds::LEAD_REQUESTED, vec![codec::encode(&(term + 1))]);
@@ -245,9 +245,7 @@ impl Leaders {
         let mut led = LedGroup { id, voters, candidates, lagging, ..LedGroup::default() };
         if id == HOME {
             led.is_removed = self.leaves_home.load(Ordering::Relaxed);
-            // Below version 9 no request is announced, so any leadership may have been requested.
-            let is_requested = applied.cluster_version() < FormatVersion::V9
-                || self.probe.requested_term.load(Ordering::Relaxed) == term;
+            let is_requested = self.probe.requested_term.load(Ordering::Relaxed) == term;
             led.requested = is_requested.then(|| group.member());
         } else {
             let chosen =
@@ -271,11 +269,9 @@ impl Leaders {
         // The IDs of one set's groups may all leave the same remainder.
         let rank = || self.groups.others.all().iter().filter(|(other, _)| *other <= id).count();
         let number = if applied.is_divided() { rank() } else { id as usize };
-        let is_apart = applied.is_divided() && applied.cluster_version() >= FormatVersion::V4;
+        let is_apart = applied.is_divided();
         let mut order = Vec::from_iter(voters.iter().filter(|voter| !is_apart || **voter != home_leader));
-        if applied.cluster_version() >= FormatVersion::V6
-            && let Some(position) = order.iter().position(|voter| **voter == home_leader)
-        {
+        if let Some(position) = order.iter().position(|voter| **voter == home_leader) {
             // A swap, so that a new home leader moves few groups.
             order.swap(0, position);
         }

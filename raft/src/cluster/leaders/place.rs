@@ -85,7 +85,7 @@ fn successor(view: &View, group: &LedGroup) -> Option<(u64, Reason)> {
     if view.fitness.is_stalled {
         // This member cannot record its vote, so the successor needs a majority without it.
         return best(Reason::Stalled, &|peer| {
-            let mut quorum = &group.voters - &peer.details.clone().unwrap_or_default().unreached;
+            let mut quorum = &group.voters - &peer.details.unreached;
             quorum.remove(&view.member);
             is_stall(view.syncs.pending, view.election, peer) && is_majority(&quorum, &group.voters)
         });
@@ -106,7 +106,7 @@ fn successor(view: &View, group: &LedGroup) -> Option<(u64, Reason)> {
 }
 
 fn is_better_home(View { fitness, syncs, .. }: &View, peer: &Probed) -> bool {
-    let Some(theirs) = &peer.details else { return false };
+    let theirs = &peer.details;
     let is_faster = fitness.is_slow && is_much_slower(syncs.sustained, theirs.syncs.typical);
     let replaces_tiebreaker =
         peer.ours.is_tiebreaker() && !peer.theirs.is_tiebreaker() && peer.theirs.is_better_than(&peer.ours);
@@ -117,7 +117,7 @@ fn is_better_home(View { fitness, syncs, .. }: &View, peer: &Probed) -> bool {
 
 #[test]
 fn a_group_goes_to_the_fittest_voter_that_stays() {
-    use super::probe::{Handicap, Reachability};
+    use super::probe::{Details, Handicap, Reachability};
     use Reason::{Fitter, Leaving, Preferred};
     let fit = Handicap::default();
     let (slow, stopping) = (Handicap { is_slow: true, ..fit }, Handicap { cannot_lead: true, ..fit });
@@ -133,8 +133,9 @@ fn a_group_goes_to_the_fittest_voter_that_stays() {
         ([slow, stalled, stalled], [None, Some((2, Fitter))], "but above a slow disk"),
     ] {
         let [ours, second, third] = [own, second, third].map(|handicap| Reachability::new(handicap, 0, 0));
-        let peers = [(2, second), (3, third)]
-            .map(|(id, theirs)| (id, Probed { theirs, ours, details: None, round_trip: Duration::ZERO }));
+        let peers = [(2, second), (3, third)].map(|(id, theirs)| {
+            (id, Probed { theirs, ours, details: Details::default(), round_trip: Duration::ZERO })
+        });
         let group = |id| LedGroup { id, candidates: vec![2, 3], preferred: Some(3), ..LedGroup::default() };
         let groups = vec![group(HOME), group(1)];
         let placed =
@@ -166,7 +167,7 @@ fn a_tiebreaker_leads_only_if_no_other_member_can_or_on_request() {
     ] {
         let [ours, second, third] = [own, second, third].map(|handicap| Reachability::new(handicap, 0, 0));
         let peers = [(2, second), (3, third)].map(|(id, theirs)| {
-            (id, Probed { theirs, ours, details: Some(Details::default()), round_trip: Duration::ZERO })
+            (id, Probed { theirs, ours, details: Details::default(), round_trip: Duration::ZERO })
         });
         let group = |id| LedGroup {
             id,

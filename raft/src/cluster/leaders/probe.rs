@@ -1,10 +1,9 @@
 //! Defines the peer message in which a member reports how suitable it is as a leader. `fitness` computes the
 //! content.
 //!
-//! A response is a [`Reachability`] followed by [`Details`]. Earlier releases send and read only
-//! `Reachability`, which has a single penalty value. Every [`Handicap`] (a reason not to lead) is therefore
-//! included in that value, so that all releases rank candidates alike and never pass leadership back and
-//! forth.
+//! A response is a [`Reachability`] followed by [`Details`]. The former has a single penalty value, which
+//! includes every [`Handicap`] (a reason not to lead), so that all members rank candidates alike and never
+//! pass leadership back and forth.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +24,7 @@ use crate::types::{codec, spawn};
 
 /// When members are ranked, a difference of up to this many applied home log entries is ignored.
 const APPLIED_SLACK: u64 = 100;
-/// The bit of [`Handicap::has_stalled`] in a penalty. It is in the lowest byte, which every release uses only
+/// The bit of [`Handicap::has_stalled`] in a penalty. It is in the lowest byte, which is used only
 /// for ranking, never to disqualify a member.
 const HAS_STALLED: u64 = 0x80;
 /// The bit of [`Handicap::is_tiebreaker`] in a penalty, just above that of [`Handicap::is_slow`].
@@ -95,9 +94,7 @@ pub(crate) struct Probed {
     pub(crate) theirs: Reachability,
     /// This member's own reachability when the response arrived.
     pub(crate) ours: Reachability,
-    /// The details in the peer's probe response; `None` if the peer runs an earlier release, which sends
-    /// none.
-    pub(crate) details: Option<Details>,
+    pub(crate) details: Details,
     pub(crate) round_trip: Duration,
 }
 
@@ -256,7 +253,7 @@ impl ReachabilityProbe {
     pub(super) async fn request(&self, member: u64, timeout: Duration) -> Option<Probed> {
         let (link, sent_at) = (self.links.to(member, Lane::Control), Instant::now());
         let response = tokio::time::timeout(timeout, link.call(kinds::REACH, Vec::new())).await;
-        let (theirs, details) = decode(&response.ok()?.ok()?)?;
+        let (theirs, details) = codec::decode(&response.ok()?.ok()?)?;
         Some(Probed { theirs, ours: self.local(), details, round_trip: sent_at.elapsed() })
     }
 
@@ -276,17 +273,12 @@ pub(super) fn is_majority(some: &BTreeSet<u64>, voters: &BTreeSet<u64>) -> bool 
     2 * some.len() > voters.len()
 }
 
-fn decode(response: &[u8]) -> Option<(Reachability, Option<Details>)> {
-    let (reachability, rest) = postcard::take_from_bytes(response).ok()?;
-    Some((reachability, codec::decode(rest)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn details_follow_the_response_of_earlier_releases() {
+    fn details_follow_the_reachability() {
         let [sustained, typical, last, pending] = [1, 2, 3, 4].map(Duration::from_secs);
         let details = Details {
             unreached: [7].into(),
@@ -295,8 +287,5 @@ mod tests {
         };
         let response = codec::encode(&(Reachability { penalty: 1, applied: 9 }, &details));
         assert_eq!(response[..], [1, 9, 1, 7, 1, 0, 2, 0, 3, 0, 4, 0, 5]);
-        assert_eq!(codec::decode::<(usize, u64)>(&response), Some((1, 9)), "as they read it");
-        assert_eq!(decode(&response).unwrap().1, Some(details));
-        assert_eq!(decode(&response[..2]).unwrap().1, None, "as they send it");
     }
 }

@@ -2,7 +2,7 @@
 //! the others'. That is how etcd's operators mark a distant member, which should vote but not lead.
 //!
 //! A member learns a peer's timeout when it connects, and remembers it while the peer is down. It leaves out
-//! the peers that it has not reached since its start, and those of earlier releases. So members may disagree
+//! the peers that it has not reached since its start. So members may disagree
 //! on who is a tiebreaker.
 
 use std::collections::BTreeSet;

@@ -43,7 +43,7 @@ use crate::transport::Links;
 use crate::types::ranges::{ActionCounts, PlannedAction, RangeAction, RangePlan, RangePolicy, RangeStats};
 use crate::types::request::RetirementStage;
 use crate::types::{Boxed, Error, boxed};
-use crate::types::{FormatVersion, HOME, Result};
+use crate::types::{HOME, Result};
 use engine::KeyRange;
 use plan::{Plan, SetView, plan_sets};
 use summary::RangeSummary;
@@ -146,7 +146,7 @@ impl RangeManager {
         });
             let actions = plan.actions.into_iter();
             Ok(RangePlan {
-                inactive: self.why_inactive(&policy).map(str::to_owned),
+                inactive: policy.paused.then(|| "the range policy is paused".to_owned()),
                 actions: actions
                     .map(|planned| PlannedAction { action: planned.action, reason: planned.reason })
                     .collect(),
@@ -209,14 +209,6 @@ impl RangeManager {
 
     fn has_groups(&self) -> bool {
         !self.io.applied.numbered().1.is_empty()
-    }
-
-    fn why_inactive(&self, policy: &RangePolicy) -> Option<&'static str> {
-        if self.io.applied.cluster_version() < FormatVersion::V3 {
-            Some("the cluster version is below 3")
-        } else {
-            policy.paused.then_some("the range policy is paused")
-        }
     }
 
     async fn report(&self, measurements: usize) -> Result<Report> {

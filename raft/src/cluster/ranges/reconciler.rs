@@ -90,8 +90,7 @@ impl RangeManager {
         *self.last_stats.lock() =
             report.stats.into_iter().filter(|stats| placement.is_own(stats.group)).collect();
         if self.leads() {
-            let mut actions =
-                if self.why_inactive(&report.policy).is_none() { report.plan.actions } else { Vec::new() };
+            let mut actions = if report.policy.paused { Vec::new() } else { report.plan.actions };
             if self.io.applied.own_set() == FIRST_SET {
                 actions.extend(self.plan_between_sets(&report.policy, report.own).await.actions);
             }

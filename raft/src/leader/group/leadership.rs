@@ -32,13 +32,15 @@ impl Evaluator for GroupEvaluator {
         let last = self.io.progress.committed.borrow().order;
         self.order = last.fence(term, self.order);
         let election = Duration::from_millis(self.io.config.election_ms);
-        let mut fence = self.group.propose(term, fence_batch(&self.header(0))).await?;
+        let mut fence = self.group.propose(term, fence_batch(&self.header(0), None)).await?;
         let (order, mut numbered) = (self.order, self.io.progress.numbered.subscribe());
-        let group = self.group.clone();
+        let (group, versions) = (self.group.clone(), &self.io.to_home.links.us.versions);
         let is_numbered = async {
             fence.applied().await?;
             // The sender lives as long as `self`.
             let _ = numbered.wait_for(|(place, _)| place.order.term >= term && place.order >= order).await;
+            // A home leader of the previous release assigns revisions at a lower cluster version too.
+            versions.until_supported().await;
             Ok::<_, Error>(())
         };
         tokio::select! {

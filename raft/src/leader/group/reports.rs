@@ -15,7 +15,6 @@ use crate::consensus::Group;
 use crate::leader::messages::ToHome;
 use crate::replica::{AppliedState, GroupProgress};
 use crate::replica::{OtherGroups, Report};
-use crate::types::FormatVersion;
 use crate::types::sets::FIRST_SET;
 use std::time::Duration;
 
@@ -47,7 +46,7 @@ pub(super) async fn report_commits(
         // own term.
         let is_due = group.leads_in() == Some(place.term) && place.index > progress.numbered.borrow().0.index;
         let is_remote = applied.own_set() != FIRST_SET;
-        if is_due && (is_remote || applied.cluster_version() >= FormatVersion::V3) {
+        if is_due {
             let locks = other_groups.reports.locks(group.id());
             _response = to_home.report(&Report { group: group.id(), committed: place, locks });
         }

@@ -29,7 +29,7 @@ use crate::state::{Latches, Note, Order, is_single};
 use crate::types::Error;
 use crate::types::auth::Caller;
 use crate::types::request::At;
-use crate::types::{Command, FormatVersion, Frames, Lock, Reply, Request, Response, Result, Settled, Write};
+use crate::types::{Command, Frames, Lock, Reply, Request, Response, Result, Settled, Write};
 
 /// A batch being built.
 struct GroupBatch {
@@ -144,11 +144,9 @@ impl GroupEvaluator {
         for encoder in slices {
             self.propose(GroupBatch { encoder, ..GroupBatch::default() }).await?;
         }
-        // Below version 7 no claim is shared, and a revocation's lock may not name its lease.
-        let has_barriers = !self.blocked.is_empty() && self.io.applied.cluster_version() >= FormatVersion::V7;
         // A batch has transactions or notes, so the locks of this turn follow its writes.
         let mut new_locks = GroupBatch::default();
-        for (lock, lease) in self.lock_queue.end_turn(has_barriers) {
+        for (lock, lease) in self.lock_queue.end_turn(!self.blocked.is_empty()) {
             self.lock(lock, lease, &mut new_locks);
         }
         self.propose(new_locks).await
@@ -156,7 +154,7 @@ impl GroupEvaluator {
 
     /// The single keys that cross-group writes have locked. Empty if the home leader cannot keep locks.
     fn contended_keys(&self) -> BTreeSet<Bytes> {
-        if self.io.applied.is_divided() || self.io.applied.cluster_version() < FormatVersion::V8 {
+        if self.io.applied.is_divided() {
             return BTreeSet::new();
         }
         let of_writes = self.locks.values().filter(|lock| !self.locked_leases.contains_key(&lock.txn));

@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use engine::Preloaded;
-use engine::batch::{Change, Op};
 use tokio::time::Instant;
 
 use super::GroupEvaluator;
@@ -22,7 +21,7 @@ use crate::replica::{Miss, ReadKind};
 use crate::state::{BEFORE, is_single};
 use crate::types::auth::Caller;
 use crate::types::policy::Policy;
-use crate::types::{Command, Error, FormatVersion, Response, Result, Write};
+use crate::types::{Command, Error, Response, Result, Write};
 
 /// Bytes of batches that may wait for their revisions. Beyond that, writes are rejected without effect.
 const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -89,13 +88,8 @@ impl GroupEvaluator {
             Ok(None) => return at_home,
             Err(miss) => return cold(miss),
         };
-        let has_lease =
-            |op: &Op| op.old_lease != 0 || matches!(op.change, Change::Put { lease, .. } if lease != 0);
         if outcome.ops.is_empty() {
             as_read
-        } else if outcome.ops.iter().any(has_lease) && self.io.applied.cluster_version() < FormatVersion::V3 {
-            // Up to version 2, the home leader relies on making all changes of attachments.
-            at_home
         } else {
             if self.io.usage.is_active() {
                 let applied_seq = self.io.progress.numbered.borrow().0.order.seq;

@@ -69,7 +69,6 @@ impl HomeEvaluator {
             Duration::from_millis(request_ms(&self.io.config))
         };
         let deadline = Instant::now() + time;
-        self.across.set_version(self.io.applied.cluster_version());
         self.across.submit(caller, command, keys, reply, deadline);
     }
 

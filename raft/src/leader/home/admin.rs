@@ -6,7 +6,7 @@ use crate::state::Note;
 use crate::types::auth::AuthChange;
 use crate::types::policy::Policy;
 use crate::types::request::{Alarm, AlarmKind};
-use crate::types::{Error, Response, Result, version_needed};
+use crate::types::{Error, Response, Result};
 
 impl HomeEvaluator {
     pub(super) fn compact(&mut self, revision: i64, notes: &mut Vec<Note>) -> Result<()> {
@@ -68,10 +68,6 @@ impl HomeEvaluator {
         let policy: Box<Policy> =
             serde_json::from_str(json).map_err(|error| Error::InvalidPolicy(error.to_string()))?;
         policy.check().map_err(Error::InvalidPolicy)?;
-        if self.io.applied.cluster_version() < version_needed(&policy) {
-            // The sender has applied the cluster version upgrade, and this member is about to.
-            return Err(Error::NoLeader);
-        }
         tracing::info!(
             rules = policy.rules.len(),
             rate_limits = policy.rate_limits.len(),

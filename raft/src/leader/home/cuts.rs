@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use super::HomeEvaluator;
 use super::batch::Building;
 use crate::state::{Cut, Note, Place, SetNote};
+use crate::types::Result;
 use crate::types::sets::FIRST_SET;
-use crate::types::{FormatVersion, Result};
 
 impl HomeEvaluator {
     /// Proposes `batch`, with a cut at its end if there is anything to cut.
@@ -19,8 +19,7 @@ impl HomeEvaluator {
         if !self.batcher.is_cut_wanted() {
             return self.propose(batch).await;
         }
-        if batch.encoder.is_empty() || self.io.applied.cluster_version() < FormatVersion::V3 {
-            // Up to version 2, a cut is the only item of its batch.
+        if batch.encoder.is_empty() {
             let is_due = self.batcher.is_cut_due(Instant::now());
             self.propose(batch).await?;
             if !is_due {

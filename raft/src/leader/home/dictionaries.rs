@@ -7,7 +7,7 @@ use super::HomeEvaluator;
 use super::batch::Building;
 use crate::state::{DictionaryNote, Note};
 use crate::types::dictionary::DictionaryChange;
-use crate::types::{FormatVersion, Reply, Response, Result};
+use crate::types::{Reply, Response, Result};
 
 impl HomeEvaluator {
     /// Proposes a change of the compression dictionaries. A change that is outdated, or that this leader's
@@ -28,8 +28,7 @@ impl HomeEvaluator {
         let compressor = &self.io.compression.compressor;
         match change {
             DictionaryChange::Add(trained) => {
-                let is_allowed = self.io.applied.cluster_version() >= FormatVersion::V3;
-                if !is_allowed || !compressor.accepts(trained, &self.io.engine.dictionaries()) {
+                if !compressor.accepts(trained, &self.io.engine.dictionaries()) {
                     return None;
                 }
                 let added = trained.with_id(self.io.applied.highest_dictionary().checked_add(1)?).ok()?;

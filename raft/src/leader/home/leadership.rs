@@ -14,8 +14,9 @@ use crate::leader::inbox::Inbox;
 use crate::leader::quotas::QuotaGuard;
 use crate::leader::terms::{Evaluator, fence_batch};
 use crate::replica::LeaseClock;
+use crate::state::Note;
 use crate::types::sets::FIRST_SET;
-use crate::types::{Counters, Error, Internal, Result};
+use crate::types::{Counters, Error, FormatVersion, Internal, Result};
 
 impl Evaluator for HomeEvaluator {
     fn group_and_inbox(&mut self) -> (&mut Group, &mut Inbox) {
@@ -30,7 +31,10 @@ impl Evaluator for HomeEvaluator {
         }
         self.batcher.fence(term, self.io.applied.order());
         let header = self.header(0, self.lease_time_ms());
-        let mut fence = self.group.propose(term, fence_batch(&header)).await?;
+        // Everything after the fence may use the formats of this version.
+        let raise = (self.io.applied.cluster_version() < FormatVersion::OLDEST)
+            .then_some(Note::ClusterVersion(FormatVersion::OLDEST));
+        let mut fence = self.group.propose(term, fence_batch(&header, raise)).await?;
         tokio::select! {
             biased;
             applied = fence.applied() => applied?,

@@ -103,9 +103,8 @@ impl HomeEvaluator {
     }
 
     pub(super) async fn start_slice(&mut self) -> Result<()> {
-        let version = self.io.applied.cluster_version();
         let is_silent = |group| self.across.first_silent([group]).is_some();
-        match self.mover.next_step(&self.layout, is_silent, version, Instant::now()) {
+        match self.mover.next_step(&self.layout, is_silent, Instant::now()) {
             MoveStep::Propose(note) => {
                 let mut batch = self.new_batch(0);
                 batch.encoder.note(&self.change_sets(note).encode());

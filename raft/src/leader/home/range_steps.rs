@@ -10,7 +10,7 @@ use engine::KeyRange;
 use super::HomeEvaluator;
 use crate::state::{Note, Placed};
 use crate::types::ranges::{RangeAction, RangePolicy, Step};
-use crate::types::{Error, FormatVersion, Result, check_pins};
+use crate::types::{Error, Result, check_pins};
 
 impl HomeEvaluator {
     pub(super) fn set_range_policy(&mut self, json: &str, notes: &mut Vec<Note>) -> Result<()> {
@@ -20,7 +20,6 @@ impl HomeEvaluator {
             .check()
             .and_then(|()| check_pins(&policy, |group| self.layout.check_target(group).is_ok()))
             .map_err(Error::InvalidPolicy)?;
-        self.check_version_3()?;
         tracing::info!(
             paused = policy.paused,
             boundaries = policy.boundaries.len(),
@@ -38,7 +37,6 @@ impl HomeEvaluator {
     /// # Errors
     /// [`Error::RangeNotFound`] if the step is stale.
     pub(super) fn take_step(&mut self, step: Step, notes: &mut Vec<Note>) -> Result<()> {
-        self.check_version_3()?;
         if !self.is_current(&step) {
             return Err(Error::RangeNotFound);
         }
@@ -88,10 +86,5 @@ impl HomeEvaluator {
                     state.leader == 0 || self.io.applied.ranges().automatic.leaders.contains(group)
                 }),
             }
-    }
-
-    pub(super) fn check_version_3(&self) -> Result<()> {
-        // The sender has applied the cluster version upgrade, and this member is about to.
-        if self.io.applied.cluster_version() < FormatVersion::V3 { Err(Error::NoLeader) } else { Ok(()) }
     }
 }

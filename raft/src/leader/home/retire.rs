@@ -34,7 +34,6 @@ impl HomeEvaluator {
         {
             return Err(Error::GroupPinned(pin.prefix));
         }
-        self.check_version_3()?;
         let set = self.layout.sets.of_group(group);
         if self.layout.sets.is_divided() && self.layout.running_groups(set).eq([group]) {
             return Err(Error::SetChange(format!(

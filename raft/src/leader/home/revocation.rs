@@ -18,16 +18,13 @@ use engine::log::GroupId;
 use super::HomeEvaluator;
 use super::machines::Transaction;
 use crate::state::Note;
-use crate::types::{FormatVersion, HOME, Result};
+use crate::types::{HOME, Result};
 
 impl HomeEvaluator {
     /// Lets a group attach keys to those of `leases` that exist.
     pub(super) fn open_leases_for(&mut self, group: GroupId, leases: &[i64], notes: &mut Vec<Note>) {
         for &id in leases {
-            if self.lessor.exists(id)
-                && self.io.applied.cluster_version() >= FormatVersion::V3
-                && self.layout.open_leases.open(id, group)
-            {
+            if self.lessor.exists(id) && self.layout.open_leases.open(id, group) {
                 notes.push(Note::LeaseOpen { id, group });
             }
         }

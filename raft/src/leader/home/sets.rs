@@ -7,15 +7,13 @@ use crate::local::{founding_sets, initial_groups};
 use crate::state::{Note, SetNote};
 use crate::types::request::MemberChange;
 use crate::types::sets::SetCommand;
-use crate::types::{FormatVersion, Response, Result};
+use crate::types::{Response, Result};
 
 impl HomeEvaluator {
     /// Records the replica sets of the founding members, in the batch that records those members and creates
-    /// their groups. Also sets cluster version 3, which every founding member has already recorded in its
-    /// data directory.
+    /// their groups.
     pub(super) fn create_initial_sets(&mut self, notes: &mut Vec<Note>) -> Response {
         let config = Arc::clone(&self.io.config);
-        notes.push(Note::ClusterVersion(FormatVersion::V3));
         let founding = SetNote::founding(founding_sets(&config.identity), initial_groups(&config.identity));
         notes.extend(founding.into_iter().map(|note| self.change_sets(note)));
         Response::Done
@@ -23,7 +21,6 @@ impl HomeEvaluator {
 
     /// Evaluates a command on replica sets. No batch may be in flight.
     pub(super) fn set_command(&mut self, command: SetCommand, notes: &mut Vec<Note>) -> Result<Response> {
-        self.check_version_3()?;
         match command {
             SetCommand::Pace { paused, bytes_per_second } => {
                 self.set_pace(paused, bytes_per_second, notes)?

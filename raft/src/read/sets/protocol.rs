@@ -1,5 +1,5 @@
 //! Defines the peer messages for reading another replica set's change history. The order of fields and
-//! variants defines the wire format. Requires format version 3.
+//! variants defines the wire format.
 
 use std::time::Duration;
 

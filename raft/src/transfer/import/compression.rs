@@ -10,11 +10,9 @@ use engine::compression::{Compression, CompressionOptions, Compressor};
 
 use super::Import;
 use crate::state::{Auth, DictionaryNote, Effects};
-use crate::types::FormatVersion;
 
 impl Import {
-    /// Compresses the values that are added from now on. All founders must give the same options. Once a
-    /// value is compressed, the store has format version 3.
+    /// Compresses the values that are added from now on. All founders must give the same options.
     #[must_use]
     pub fn compressing(self, options: CompressionOptions) -> Import {
         Import { compressor: Compressor::new(options), ..self }
@@ -52,16 +50,6 @@ impl Import {
         effects.add_dictionaries_to(&self.engine);
         self.compressor
             .set_dictionaries(home.dictionaries.current_in(&self.engine).expect("they were added"));
-    }
-
-    /// Retires unused dictionaries, and requires format version 3 if compression was used. Call it after the
-    /// last change.
-    pub(super) fn end_compression(&mut self) {
-        let home = &mut self.stored.home;
-        home.dictionaries.retire_in(&self.engine);
-        if self.compressor.stats().stored_bytes > 0 || home.dictionaries.highest > 0 {
-            self.require_version(FormatVersion::V3);
-        }
     }
 }
 

@@ -13,7 +13,7 @@ use crate::local::identity::Origin;
 use crate::local::{begins_with, has_same_flags, require_format};
 use crate::state::{HomeState, Note, Policies, Predecessor, Source};
 use crate::types::request::Alarm;
-use crate::types::{Bump, Error, FormatVersion, Past, Result, version_needed};
+use crate::types::{Bump, Error, FormatVersion, Past, Result};
 
 /// Highest revision that a bump may lead to; it leaves room for any number of writes.
 const BUMPED_REVISION_MAX: i64 = 1 << 62;
@@ -23,8 +23,6 @@ const BUMPED_REVISION_MAX: i64 = 1 << 62;
 pub struct FinishOptions {
     /// How far the revision is raised. Keys keep their revisions.
     pub bump: Bump,
-    /// The highest format version that the store may need for its policies.
-    pub max_version: FormatVersion,
     /// The ID of the source's cluster; 0 if it is unknown.
     pub source_cluster_id: u64,
     /// Whether to leave out the range policy's pins to groups that the new cluster lacks.
@@ -33,12 +31,7 @@ pub struct FinishOptions {
 
 impl Default for FinishOptions {
     fn default() -> Self {
-        FinishOptions {
-            bump: Bump::By(0),
-            max_version: FormatVersion::NEWEST,
-            source_cluster_id: 0,
-            drops_unusable_pins: false,
-        }
+        FinishOptions { bump: Bump::By(0), source_cluster_id: 0, drops_unusable_pins: false }
     }
 }
 
@@ -77,8 +70,7 @@ impl Import {
     /// Completes the store: all data is durable, and a member can start on the directory. Returns its revision.
     ///
     /// # Errors
-    /// [`Error::Malformed`] if the revision would exceed 2^62, or as [`Past::revision_for`];
-    /// [`Error::Version`] if a policy needs a higher version than is allowed; [`Error::Storage`].
+    /// [`Error::Malformed`] if the revision would exceed 2^62, or as [`Past::revision_for`]; [`Error::Storage`].
     pub fn finish(mut self, options: FinishOptions) -> Result<i64> {
         let Inherited { past, policies, lineage, peer_urls } = std::mem::take(&mut self.inherited);
         self.end_changes()?;
@@ -91,8 +83,9 @@ impl Import {
             }
             self.end_batch()?;
         }
-        self.end_compression();
-        self.store_policies(policies, options)?;
+        self.stored.home.dictionaries.retire_in(&self.engine);
+        self.store_policies(policies, options);
+        self.require_version(FormatVersion::OLDEST);
         // The checksum covers leases, users, roles and policies. It omits the records of the store's origin.
         self.checksum.update(&self.stored.encode());
         let home = &mut self.stored.home;
@@ -125,7 +118,7 @@ impl Import {
     }
 
     /// Raises the store's cluster version, and the format of its directory, to at least `version`.
-    pub(super) fn require_version(&mut self, version: FormatVersion) {
+    fn require_version(&mut self, version: FormatVersion) {
         self.stored.home.cluster_version = self.stored.home.cluster_version.max(version);
         require_format(&mut self.identity, version);
     }
@@ -153,31 +146,13 @@ impl Import {
         self.begin_history()
     }
 
-    fn store_policies(
-        &mut self,
-        Policies { admission, ranges }: Policies,
-        options: FinishOptions,
-    ) -> Result<()> {
-        let (mut needed, max) = (FormatVersion::OLDEST, options.max_version);
-        if let Some(policy) = admission {
-            let policy = policy.for_version(max);
-            needed = version_needed(&policy);
-            self.stored.home.policy = Some(Box::new(policy));
-        }
+    fn store_policies(&mut self, Policies { admission, ranges }: Policies, options: FinishOptions) {
+        self.stored.home.policy = admission;
         if let Some(mut policy) = ranges {
             let groups = self.identity.origin.division.groups;
             policy.pins.retain(|pin| pin.group < groups || !options.drops_unusable_pins);
-            needed = needed.max(FormatVersion::V3);
             self.stored.home.ranges.automatic.set_policy(Box::new(policy));
         }
-        if needed > max {
-            return Err(Error::Version(format!(
-                "the source has a policy that needs cluster version {needed}, above --max-cluster-version={max}; remove that flag, or \
-                 reset the policy and save the data again"
-            )));
-        }
-        self.require_version(needed);
-        Ok(())
     }
 }
 

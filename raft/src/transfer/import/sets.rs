@@ -12,12 +12,12 @@ use crate::local::identity::Identity;
 use crate::local::{founding_sets, initial_groups, initial_intervals, initial_voters};
 use crate::state::{HomeState, SetNote};
 use crate::types::sets::FIRST_SET;
-use crate::types::{Error, FormatVersion, HOME, Result};
+use crate::types::{Error, HOME, Result};
 
 /// Initializes a new state with the replica sets and range owners that the founder's identity specifies. The
 /// first leader creates the groups.
 pub(super) fn found(home: &mut HomeState, identity: &Identity) {
-    (home.cluster_version, home.own_set) = (FormatVersion::V3, identity.set());
+    home.own_set = identity.set();
     for note in SetNote::founding(founding_sets(identity), initial_groups(identity)) {
         home.sets.apply(&note, home.revision);
     }

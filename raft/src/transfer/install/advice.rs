@@ -40,27 +40,29 @@ impl WaitLog {
 /// The advice for a failure; `None` if it resolves by itself.
 fn advice(failure: &Failure, sources: &Sources<'_>) -> Option<String> {
     let (me, inventories, silent) = (sources.me(), &sources.inventories, &sources.silent);
-    // Releases below format 6 report no inventory.
-    let outdated = sources.members.iter().filter(|member| !inventories.contains_key(member));
-    let awaited: Vec<_> = silent.iter().chain(outdated).collect();
     Some(match failure {
         Failure::Here(_) if inventories[&me].has_store => {
-            "free disk space, or start and upgrade the other members, so that one can verify this member's data".to_owned()
+            "free disk space, or start the other members, so that one can verify this member's data"
+                .to_owned()
         }
         Failure::Here(Error::NoSpace) => "free disk space, or enlarge the disk".to_owned(),
         Failure::Missing(_) if silent.is_empty() => RESTORE.to_owned(),
         Failure::Missing(_) => {
-            format!("start members {silent:x?}, which may have the data; if they are lost for good, {RESTORE}")
+            format!(
+                "start members {silent:x?}, which may have the data; if they are lost for good, {RESTORE}"
+            )
         }
-        Failure::Uncertain(_) if awaited.is_empty() => without_quorum(inventories),
+        Failure::Uncertain(_) if silent.is_empty() => without_quorum(inventories),
         Failure::Uncertain(_) if lost_quorums(me, inventories).is_some_and(|lost| lost.is_empty()) => {
-            format!("start or upgrade members {awaited:x?}; if they are lost for good, use `etcdctl member remove`")
+            format!("start members {silent:x?}; if they are lost for good, use `etcdctl member remove`")
         }
         Failure::Uncertain(_) => format!(
-            "start or upgrade members {awaited:x?}; if they are lost for good, the quorum is lost too: {}",
+            "start members {silent:x?}; if they are lost for good, the quorum is lost too: {}",
             without_quorum(inventories)
         ),
-        Failure::Here(_) | Failure::There(_) | Failure::Interrupted | Failure::Moved | Failure::NewPeers => return None,
+        Failure::Here(_) | Failure::There(_) | Failure::Interrupted | Failure::Moved | Failure::NewPeers => {
+            return None;
+        }
     })
 }
 

@@ -19,7 +19,7 @@ use super::source::ImageSource;
 use super::sources::Sources;
 use super::{Piece, Want, fetch};
 use crate::transport::Links;
-use crate::types::{FormatVersion, is_majority};
+use crate::types::is_majority;
 
 /// How often a member that has promised to keep its store for a peer checks whether it can release the
 /// promise.
@@ -45,7 +45,6 @@ impl<'a> Verifiers<'a> {
         };
         let configs = |group: &_| Promises { me, group: *group, inventories }.voters().configs;
         let configs: Vec<BTreeSet<u64>> = reach.keys().flat_map(configs).collect();
-        // Releases below format 6 have no inventory, and would consent without a scrub.
         let voters =
             || inventories.iter().filter(|(id, _)| **id != me && configs.iter().any(|it| it.contains(id)));
         let running = voters().filter(|(_, it)| it.is_running).map(|(id, _)| *id).collect();
@@ -64,12 +63,10 @@ impl<'a> Verifiers<'a> {
     }
 
     /// Asks the running voters in turn to scrub their store and promise to keep it. Returns the first voter
-    /// that promises. Skips those that do not vote in every configuration, or do not support format
-    /// version 7.
+    /// that promises. Skips those that do not vote in every configuration.
     pub(super) async fn promise(&self) -> Option<u64> {
         for &voter in &self.running {
             if self.configs.iter().all(|voters| voters.contains(&voter))
-                && self.sources.knows(voter, FormatVersion::V7)
                 && self.sources.ask(voter, Want::Keep { reach: self.reach.clone() }).await == Ok(Piece::Held)
             {
                 return Some(voter);

@@ -1,9 +1,8 @@
 //! Copies a raft snapshot (image) into the new store. One member, the BASE, supplies the replicated state.
 //! The keys and log entries come from the SOURCE, which is the base or another member that holds them.
 //!
-//! A candidate for the source that lacks a part of the image is dropped, and below cluster version 9 the base
-//! is the only one. If the last candidate stays silent while another member of the set responds, the copy
-//! continues with that one as its base.
+//! A candidate for the source that lacks a part of the image is dropped. If the last candidate stays silent
+//! while another member of the set responds, the copy continues with that one as its base.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +14,7 @@ use sorted::DynSort as _;
 
 use super::inventory::Inventory;
 use super::io::Io;
-use super::keys::{Holders, Listing};
+use super::keys::Holders;
 use super::plan::{Reach, has_reached};
 use super::progress::logging;
 use super::replay::replay;
@@ -26,8 +25,8 @@ use super::{Attempt, Failure, Piece, Want, ends, malformed};
 use crate::consensus::StoredState;
 use crate::local::identity::Identity;
 use crate::replica::Indexes;
+use crate::types::Error;
 use crate::types::sets::FIRST_SET;
-use crate::types::{Error, FormatVersion};
 
 /// A member's replicated state, on which the new store's raft snapshot is based.
 pub(super) struct Base {
@@ -85,8 +84,7 @@ impl<'a> Bases<'a> {
             }
             let sources = self.sources;
             let mut base = Base { member, candidates: vec![member], stored, dictionaries, is_state_alone };
-            // Below cluster version 9, a copy cannot continue with the keys that it has.
-            if base.has_locations() && member != sources.me() {
+            if member != sources.me() {
                 let others =
                     self.order.iter().filter(|id| **id != sources.me() && base.is_holder(sources, **id));
                 base.candidates
@@ -155,7 +153,7 @@ impl Base {
             target.finish(&stored).await
         };
         let copying = async {
-            let target = open(self.has_locations() && !self.listings(sources).is_empty()).await?;
+            let target = open(self.has_keys()).await?;
             let left_bytes = total_bytes.map(|total| total.saturating_sub(target.resumed_bytes()));
             // Its future is too large for a task's stack.
             Box::pin(logging("copying the store", &sources.received_bytes, left_bytes, fill(target))).await
@@ -169,8 +167,8 @@ impl Base {
         let (home, ends) = (&self.stored.home, ends(&self.stored.home));
         let measuring = async {
             let (requests, mut bytes) = (Requests::new(sources, &[self.member]), 0);
-            for list in self.listings(sources) {
-                bytes += self.holders(&requests, *list).measure(room_bytes).await?;
+            if self.has_keys() {
+                bytes += self.holders(&requests).measure(room_bytes).await?;
             }
             for (&group, &last) in ends.iter().filter(|(_, last)| **last != u64::MAX) {
                 let mut from = home.history_floors().find(|it| it.0 == group).map_or(1, |it| it.1.max(1));
@@ -191,8 +189,7 @@ impl Base {
 
     /// The request that retains the snapshot, and the log that follows it.
     fn hold(&self) -> Want {
-        let behind = ends(&self.stored.home);
-        if self.has_locations() { Want::HoldCopy { behind } } else { Want::Hold { behind } }
+        Want::HoldCopy { behind: ends(&self.stored.home) }
     }
 
     /// Whether `member` is not the base, and has the same keys. A member that has diverged may have others.
@@ -203,47 +200,28 @@ impl Base {
         member != self.member && sources.inventories.get(&member).is_some_and(agrees)
     }
 
-    /// The listings that together have the snapshot's keys, besides those of its log.
-    fn listings(&self, sources: &Sources<'_>) -> &'static [Listing] {
-        if self.stored.home.compacted <= 0 || self.is_state_alone {
-            &[]
-        } else if self.has_locations() {
-            &[|revision, after| Want::Index { revision, after }]
-        } else if sources.inventories.contains_key(&self.member) {
-            &[|revision, after| Want::Rows { revision, after }]
-        } else {
-            // The base predates format version 6.
-            &[
-                |revision, after| Want::Keys { revision, after, deleted: false },
-                |revision, after| Want::Keys { revision, after, deleted: true },
-            ]
-        }
+    /// Whether the snapshot has keys besides those of its log.
+    fn has_keys(&self) -> bool {
+        self.stored.home.compacted > 0 && !self.is_state_alone
     }
 
-    /// Whether members list the locations of their values.
-    fn has_locations(&self) -> bool {
-        self.stored.home.cluster_version >= FormatVersion::V9
-    }
-
-    fn holders<'a>(&self, requests: &'a Requests<'a>, list: Listing) -> Holders<'a> {
+    fn holders<'a>(&self, requests: &'a Requests<'a>) -> Holders<'a> {
         let sources = requests.sources;
         let others = sources.inventories.keys().copied().filter(|id| self.is_holder(sources, *id));
         let mut members: Vec<u64> = std::iter::once(self.member).chain(others).collect();
         members.dyn_sort_by_key(|member| *member != requests.source());
-        Holders { requests, members, revision: self.stored.home.compacted, list }
+        Holders { requests, members, revision: self.stored.home.compacted }
     }
 
     /// Copies the keys as of the compaction revision. Returns `false` if `target` has other keys.
     async fn copy_keys(&self, requests: &Requests<'_>, target: &mut Target) -> Attempt<bool> {
-        for list in self.listings(requests.sources) {
-            let copied = self.holders(requests, *list).copy(target).await;
-            if matches!(copied, Err(Failure::Interrupted | Failure::Moved)) {
-                target.save().await?;
-            }
-            if !copied? {
-                return Ok(false);
-            }
+        if !self.has_keys() {
+            return Ok(true);
         }
-        Ok(true)
+        let copied = self.holders(requests).copy(target).await;
+        if matches!(copied, Err(Failure::Interrupted | Failure::Moved)) {
+            target.save().await?;
+        }
+        copied
     }
 }

@@ -30,8 +30,7 @@ pub enum PeerSurvey {
     NoQuorum,
     /// These peers run, and would have a quorum with the member.
     Quorum(Vec<Member>),
-    /// This peer reports that the member was removed. So does one that was forced, or that was recovered and
-    /// runs a release up to 0.1.4.
+    /// This peer reports that the member was removed. So does one that was forced.
     Removed(Member),
     /// This peer was recovered from the member's cluster.
     Recovered(Member),
@@ -135,7 +134,7 @@ impl StoppedMember {
     /// As [`StoppedMember::read`].
     pub async fn survey(self, dialer: Dialer, election_ms: u64, listed: &[Member]) -> Result<PeerSurvey> {
         let StoppedMember { disk, identity, lineage, old } = self;
-        let versions = Versions::open(&*disk, dialer.build())?;
+        let versions = Versions::load(&*disk, dialer.build())?;
         let mut directory = Directory::default();
         directory.learn(old.inventory.members.clone(), old.inventory.departed.iter().copied());
         directory.learn_urls(identity.origin.member_id, listed);
@@ -175,12 +174,13 @@ fn survey(port: &RebuildPort) -> Boxed<'_, PeerSurvey> {
                 None if port.lifecycle.failure().is_some() => return PeerSurvey::Wiped,
                 None => {}
             }
-            // A release below format 6 has no inventory, and responds only while it runs.
-            let counts = |member: &u64| {
-                let runs = |it: &Inventory| it.is_running && (!votes_alone || is_only_me(&voters(it)));
-                *member == me || sources.inventories.get(member).map_or(!votes_alone, runs)
-            };
-            let counted: Vec<u64> = sources.members.iter().copied().filter(counts).collect();
+            let runs = |it: &Inventory| it.is_running && (!votes_alone || is_only_me(&voters(it)));
+            let mut counted = sources.members.clone();
+            counted.retain(|member| *member == me || runs(&sources.inventories[member]));
+            // A peer that is rejected for its version reports nothing, but it runs.
+            let is_rejected =
+                |peer: &&u64| !votes_alone && port.links.us.versions.conflict(me, **peer).is_some();
+            counted.extend(sources.silent.iter().filter(is_rejected));
             let reports = || counted.iter().filter_map(|member| sources.inventories.get(member));
             let newest = reports().map(voters).max().unwrap_or_default();
             let has_majority =

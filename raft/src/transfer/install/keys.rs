@@ -9,8 +9,6 @@
 //! another holder, and so do that page's values. A value that fails its checksum is fetched by key and revision
 //! from any member.
 //!
-//! Below cluster version 9, sources send each page with its values, which they read one by one.
-//!
 //! INVARIANT: only listed values are transferred, so the new store gets no compacted value.
 
 use std::collections::VecDeque;
@@ -20,7 +18,7 @@ use bytes::Bytes;
 use super::requests::{IN_FLIGHT_MAX, RESPONSE_BYTES, Requests, Sent};
 use super::sources::missing_value;
 use super::target::Target;
-use super::{Attempt, Clue, Failure, IndexPage, IndexRow, Piece, Row, StoredRow, Want, malformed};
+use super::{Attempt, Clue, Failure, IndexPage, IndexRow, Piece, Want, malformed};
 use crate::types::Error;
 
 /// Maximum number of rows that wait for one response.
@@ -37,11 +35,7 @@ pub(super) struct Holders<'a> {
     pub(super) members: Vec<u64>,
     /// The snapshot's compaction revision.
     pub(super) revision: i64,
-    pub(super) list: Listing,
 }
-
-/// Builds the request for the page of keys after a key, at a revision.
-pub(super) type Listing = fn(i64, Option<Bytes>) -> Want;
 
 /// Rows whose values are requested together, from the holder that listed them.
 #[derive(Default)]
@@ -112,50 +106,38 @@ impl Holders<'_> {
     }
 
     fn request_page(&self, after: Option<Bytes>) -> (Sent, Option<Bytes>) {
-        (self.requests.send(self.members[0], (self.list)(self.revision, after.clone())), after)
+        (
+            self.requests
+                .send(self.members[0], Want::Index { revision: self.revision, after: after.clone() }),
+            after,
+        )
     }
 
     /// The requested page, and the first holder that could supply it.
     async fn page(&self, (sent, after): (Sent, Option<Bytes>)) -> Attempt<(u64, IndexPage)> {
         let (mut holder, mut response) = (self.members[0], self.requests.receive(sent).await?);
         for &other in &self.members[1..] {
-            let ask = || self.requests.sources.ask(other, (self.list)(self.revision, after.clone()));
+            let ask = || {
+                self.requests
+                    .sources
+                    .ask(other, Want::Index { revision: self.revision, after: after.clone() })
+            };
             if response.is_err()
                 && let Ok(piece) = ask().await
             {
                 (holder, response) = (other, Ok(piece));
             }
         }
-        let (rows, is_last): (Vec<_>, _) = match response {
-            Ok(Piece::Index(page)) => return Ok((holder, page)),
-            Ok(Piece::Rows(page)) => (self.complete(None, page.rows).await?, page.is_last),
-            Ok(Piece::Keys(rows)) => (rows.into_iter().map(|row| (row, None)).collect(), false),
-            Ok(Piece::CompressedKeys(rows)) => (rows, false),
-            Ok(_) => return Err(malformed("response has no keys")),
+        match response {
+            Ok(Piece::Index(page)) => Ok((holder, page)),
+            Ok(_) => Err(malformed("response has no keys")),
             Err(Error::Storage(_)) => {
                 let (after, at) = (after.unwrap_or_default(), self.revision);
                 let keys = format!("the keys after {:?} at revision {at}", String::from_utf8_lossy(&after));
-                return Err(Failure::Missing(format!("no responding member has an intact index of {keys}")));
+                Err(Failure::Missing(format!("no responding member has an intact index of {keys}")))
             }
-            Err(error) => return Err(Failure::There(error)),
-        };
-        let rows = rows.into_iter().map(|(row, compression)| IndexRow { row, compression, location: None });
-        Ok((holder, IndexPage { rows: rows.collect(), are_cold: false, is_last }))
-    }
-
-    /// Fetches the values that the source of `rows` could not read. Returns each row with its compression.
-    async fn complete(
-        &self,
-        holder: Option<u64>,
-        mut rows: Vec<StoredRow>,
-    ) -> Attempt<Vec<(Row, Option<(u32, u32)>)>> {
-        let wanted =
-            rows.iter().filter_map(|it| Some((it.row.key.clone(), it.row.revision, it.corrupt.clone()?)));
-        let found = self.requests.sources.values(holder, wanted.collect()).await;
-        for (StoredRow { row, .. }, value) in rows.iter_mut().filter(|it| it.corrupt.is_some()).zip(found) {
-            row.value = Some(value.ok_or_else(|| missing_value(&row.key, row.revision.0))?);
+            Err(error) => Err(Failure::There(error)),
         }
-        Ok(rows.into_iter().map(|it| (it.row, it.compression)).collect())
     }
 }
 
@@ -219,20 +201,24 @@ impl Fetcher<'_> {
                 _ => return Err(malformed("response has no values")),
             },
         };
-        let mut values = values.into_iter();
-        let verified = |IndexRow { mut row, compression, location }| {
-            let mut corrupt = None;
-            if let Some(location) = location {
-                match values.next().flatten() {
-                    Some(value) if location.matches(&value) => row.value = Some(value),
-                    remains => corrupt = Some(Clue::new(&location.pointer(), remains)),
+        let (mut values, mut rows, mut corrupt) = (values.into_iter(), batch.rows, Vec::new());
+        let sources = self.holders.requests.sources;
+        sources.charge(rows.iter().map(IndexRow::value_bytes).sum());
+        for IndexRow { row, location, .. } in &mut rows {
+            let Some(location) = location else { continue };
+            match values.next().flatten() {
+                Some(value) if location.matches(&value) => row.value = Some(value),
+                remains => {
+                    corrupt.push((row.key.clone(), row.revision, Clue::new(&location.pointer(), remains)))
                 }
             }
-            StoredRow { row, compression, corrupt }
-        };
-        self.holders.requests.sources.charge(batch.rows.iter().map(IndexRow::value_bytes).sum());
-        let rows = batch.rows.into_iter().map(verified).collect();
-        for (row, compression) in self.holders.complete(Some(batch.holder), rows).await? {
+        }
+        let found = sources.values(Some(batch.holder), corrupt).await;
+        let missing = rows.iter_mut().filter(|it| it.location.is_some() && it.row.value.is_none());
+        for (IndexRow { row, .. }, value) in missing.zip(found) {
+            row.value = Some(value.ok_or_else(|| missing_value(&row.key, row.revision.0))?);
+        }
+        for IndexRow { row, compression, .. } in rows {
             target.add(row, compression).await?;
         }
         Ok(())

@@ -17,8 +17,8 @@
 //!    reads pages of keys, and `search` finds values without the index.
 //! 3. `sources` selects the members to fetch from, and `peers` tracks their addresses. `requests` keeps a copy's
 //!    requests in flight, across broken links, to the source that `choice` names.
-//! 4. `plan` records the progress in marker files, `files` swaps the old and new stores, `kept` reads entries
-//!    that older releases saved, and `io` runs the disk I/O.
+//! 4. `plan` records the progress in marker files, `files` swaps the old and new stores, and `io`
+//!    runs the disk I/O.
 //! 5. `copy` fetches the image: its `keys`, and its log `entries`, which `replay` applies. `target` writes it,
 //!    and continues a `partial` one. `tail` adds the later entries and the votes. `progress` logs both steps.
 //! 6. `consent` requests permission to discard the old store first, if the disk has no room for both. `room`
@@ -44,7 +44,6 @@ mod forced;
 mod inventory;
 mod io;
 mod join;
-mod kept;
 mod keys;
 mod old_store;
 mod partial;
@@ -72,6 +71,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::replica::Indexes;
 use crate::state::HomeState;
+use crate::transfer::old_formats::kept;
 use crate::transport::{Lane, Links, kinds};
 use crate::types::{Error, HOME, Result, codec};
 use inventory::Inventory;
@@ -192,50 +192,77 @@ fn ends(home: &HomeState) -> Indexes {
 pub(crate) enum Want {
     /// Requests the member's current replicated state.
     State,
-    /// Requests the next page of keys after `after`, as of the compaction revision `revision`: the live keys
-    /// or, if `deleted` is set, the keys deleted at that revision.
-    Keys { revision: i64, after: Option<Bytes>, deleted: bool },
+    Retired1(Retired),
     /// Requests a group's log entries with `from <= raft index < to`. The response may end before `to`.
-    Entries { group: GroupId, from: u64, to: u64 },
+    Entries {
+        group: GroupId,
+        from: u64,
+        to: u64,
+    },
     /// Requests that the member retain each group's log after these raft indexes for a while; its
     /// entire logs if `behind` is empty. The response is [`Error::Compacted`] if the member has no room for that.
-    Hold { behind: Indexes },
+    Hold {
+        behind: Indexes,
+    },
     /// The values of these keys, as written at these revisions (main and sub).
     Values(Vec<(Bytes, (i64, u32))>),
     /// The hash of the history up to this revision, after a compaction at `compacted`.
-    Digest { revision: i64, compacted: i64 },
+    Digest {
+        revision: i64,
+        compacted: i64,
+    },
     /// Rebuild the receiver's store, because its data differs from the other members'.
     Renew,
     /// Consent for the requester to discard its store, whose logs end at `reach`, and install a snapshot.
-    Renewal { reach: Reach },
-    /// Queries whether this group is retired or dropped. Since format version 3.
+    Renewal {
+        reach: Reach,
+    },
+    /// Queries whether this group is retired or dropped.
     HasEnded(GroupId),
-    /// Requests the member's [`Inventory`]. This variant and all later variants need a peer that supports at
-    /// least format version 6.
+    /// Requests the member's [`Inventory`].
     Inventory,
-    /// The next keys after `after`, as of the compaction revision `revision`. Unlike [`Want::Keys`], it
-    /// returns live and deleted keys together, and a corrupt source returns the part that is intact.
-    Rows { revision: i64, after: Option<Bytes> },
+    Retired10(Retired),
     /// Requests the log entries of `term` with `from <= raft index < to`; the response may end before `to`.
     /// Unlike with [`Want::Entries`], a corrupt source returns the part that is intact.
-    EntriesOfTerm { group: GroupId, term: u64, from: u64, to: u64 },
+    EntriesOfTerm {
+        group: GroupId,
+        term: u64,
+        from: u64,
+        to: u64,
+    },
     /// Values to search the log files for, by length and checksum. Unlike [`Want::Values`], it works on a
     /// member whose index is corrupt.
     Search(Vec<Clue>),
     /// The checksum and the body of an entry, even if they do not match.
-    UnverifiedEntry { group: GroupId, term: u64, index: u64 },
+    UnverifiedEntry {
+        group: GroupId,
+        term: u64,
+        index: u64,
+    },
     /// Consent as in [`Want::Renewal`], plus the receiver's durable promise to keep its own store until the
-    /// requester runs again. Since format version 7.
-    Keep { reach: Reach },
-    /// Requests the member's [`Piece::Status`]. This variant and all later variants need cluster version 9.
+    /// requester runs again.
+    Keep {
+        reach: Reach,
+    },
+    /// Requests the member's [`Piece::Status`].
     Status,
-    /// The next keys like [`Want::Rows`], but with the location of each value that is not in the index.
-    Index { revision: i64, after: Option<Bytes> },
+    /// The next live and deleted keys after `after`, as of the compaction revision `revision`, with the location
+    /// of each value that is not in the index. A corrupt source returns the part that is intact.
+    Index {
+        revision: i64,
+        after: Option<Bytes>,
+    },
     /// The bytes at `locations`, which the member has listed in its index at the compaction revision `revision`.
     /// The response is [`Piece::Values`], and may be corrupt. If they `are_cold`, the member reads wide gaps too.
-    ValuesAt { revision: i64, locations: Vec<Location>, are_cold: bool },
+    ValuesAt {
+        revision: i64,
+        locations: Vec<Location>,
+        are_cold: bool,
+    },
     /// As [`Want::Hold`], and the member also retains its raft snapshot.
-    HoldCopy { behind: Indexes },
+    HoldCopy {
+        behind: Indexes,
+    },
     /// Reports that the requester has fallen behind the log, and requests its [`Piece::Backoff`].
     Backoff,
 }
@@ -245,8 +272,7 @@ pub(crate) enum Want {
 pub(crate) enum Piece {
     /// The response to `Want::State`: the encoded replicated state.
     State(Bytes),
-    /// Rows in key order; empty if there are no more.
-    Keys(Vec<Row>),
+    Retired1(Retired),
     /// Term and body of each entry; never empty.
     Entries(Vec<(u64, Bytes)>),
     /// The response to `Want::Hold`: the log is retained, unless it is already purged. In response to
@@ -258,25 +284,26 @@ pub(crate) enum Piece {
     Values(Vec<Option<Bytes>>),
     /// The response to [`Want::HasEnded`]: whether the group is retired or dropped.
     HasEnded(bool),
-    /// Replaces [`Piece::State`] if the store has dictionaries: the state, and each encoded dictionary. Since
-    /// format version 3.
+    /// Replaces [`Piece::State`] if the store has dictionaries: the state, and each encoded dictionary.
     StateWithDictionaries(Bytes, Vec<Bytes>),
-    /// Replaces [`Piece::Keys`] if a value is compressed: each row with its original length and its
-    /// dictionary, if compressed. Since format version 3.
-    CompressedKeys(Vec<(Row, Option<(u32, u32)>)>),
+    Retired8(Retired),
     /// The response to [`Want::Inventory`].
     Inventory(Box<Inventory>),
-    /// The response to [`Want::Rows`].
-    Rows(Rows),
+    Retired10(Retired),
     /// The response to [`Want::UnverifiedEntry`]: a checksum and a body, which may not match.
     UnverifiedEntry(Option<(u32, Bytes)>),
     /// The response to [`Want::Status`]: whether the member leads the home group, and about how many bytes of
     /// values it stores.
-    Status { is_leader: bool, bytes: u64 },
+    Status {
+        is_leader: bool,
+        bytes: u64,
+    },
     /// The response to [`Want::Index`].
     Index(IndexPage),
     /// The response to [`Want::Backoff`]: how much longer the requester should wait before it copies the store.
-    Backoff { pause_ms: u64 },
+    Backoff {
+        pause_ms: u64,
+    },
 }
 
 impl Piece {
@@ -288,35 +315,11 @@ impl Piece {
         let entries: Vec<_> = bodies.into_iter().map(|body| (term, body)).collect();
         if entries.is_empty() { Err(Error::Compacted) } else { Ok(Piece::Entries(entries)) }
     }
-
-    /// The response to [`Want::Keys`].
-    fn keys(rows: Vec<StoredRow>) -> Result<Piece> {
-        if rows.iter().any(|it| it.corrupt.is_some()) {
-            Err(Error::Storage("a value cannot be read".to_owned()))
-        } else if rows.iter().any(|it| it.compression.is_some()) {
-            Ok(Piece::CompressedKeys(rows.into_iter().map(|it| (it.row, it.compression)).collect()))
-        } else {
-            Ok(Piece::Keys(rows.into_iter().map(|it| it.row).collect()))
-        }
-    }
 }
 
-/// A page of keys, in order.
+/// Keeps the number of a variant that no peer sends any more, since the wire format counts variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Rows {
-    rows: Vec<StoredRow>,
-    is_last: bool,
-}
-
-/// A [`Row`], and how its value is stored.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct StoredRow {
-    row: Row,
-    /// The value's original length and dictionary ID, if it is compressed.
-    compression: Option<(u32, u32)>,
-    /// Set if the source could not read the value.
-    corrupt: Option<Clue>,
-}
+pub(crate) enum Retired {}
 
 /// A page of keys in order, with the locations of their values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -332,7 +335,7 @@ pub(crate) struct IndexPage {
 struct IndexRow {
     /// It has no value if there is a `location`.
     row: Row,
-    /// As in [`StoredRow`].
+    /// The value's original length and dictionary ID, if it is compressed.
     compression: Option<(u32, u32)>,
     location: Option<Location>,
 }

@@ -9,13 +9,13 @@ use bytes::Bytes;
 use engine::batch::{Decoder, Item};
 use engine::disk::Disk;
 use engine::log::GroupId;
-use engine::{Pointer, Revision, Scavenged, Value};
+use engine::{Revision, Scavenged};
 use sorted::VecMap;
 
 use super::inventory::{EntryId, GroupInventory, Inventory};
 use super::io::Io;
 use super::plan::Plan;
-use super::search::{Clue, search};
+use super::search::search;
 use super::{Piece, Want, rows};
 use crate::consensus::{EntryKind, StoredState, Voters, vote_term};
 use crate::local::identity::Identity;
@@ -24,9 +24,6 @@ use crate::replica::position_of;
 use crate::state::{HomeState, Note, is_fork_id};
 use crate::types::request::Member;
 use crate::types::{Boxed, Error, HOME, Result, boxed};
-
-/// Maximum number of keys in a page with values. Those are read one by one, which blocks the connections.
-const PAGE_KEYS: usize = 256;
 
 /// The intact parts of the store that is being replaced, served to peers while raft is stopped.
 pub(in crate::transfer) struct OldStore {
@@ -183,11 +180,9 @@ impl OldStore {
                     parts.ok_or_else(|| Error::Storage("a dictionary is corrupt".into()))?;
                 Ok(Piece::state(state, dictionaries))
             }
-            (want @ (Want::Rows { revision, .. } | Want::Index { revision, .. }), Some(files)) => {
+            (Want::Index { revision, after }, Some(files)) => {
                 let keys = |range: &_, deleted, limit| files.keys(revision, range, deleted, limit);
-                let clue = |at: &Pointer| Clue::new(at, files.unverified_bytes(at));
-                let value = |at: &Pointer| files.stored_value(&Value::Pointer(*at)).ok_or_else(|| clue(at));
-                rows::page(want, (&keys, PAGE_KEYS), value, |at| files.are_cold(at))
+                Ok(Piece::Index(rows::index_page(after, &keys, |at| files.are_cold(at))?))
             }
             (Want::ValuesAt { locations, are_cold, .. }, Some(files)) => {
                 Ok(Piece::Values(files.bytes_at(&rows::pointers(&locations)?, are_cold)))

@@ -240,7 +240,7 @@ impl Rebuild {
         while let Some(base) = bases.next().await {
             let built = async {
                 let base = base?;
-                // Peers of earlier releases have no inventory to learn this from.
+                // The state may be newer than the inventories.
                 self.learn(base.stored.home.members.values().cloned().collect(), Vec::new())?;
                 self.check_divergence(&base.stored.home, old).map_err(Failure::Here)?;
                 bases.check(&base, &self.floor())?;

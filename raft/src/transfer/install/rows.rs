@@ -1,16 +1,14 @@
-//! Reads one page of a raft snapshot's keys for a rebuild, with their values or with the locations of those. It
-//! tolerates corruption in the index and in the values. Every function blocks on the disk.
+//! Reads one page of a raft snapshot's keys for a rebuild, with the locations of their values. It
+//! tolerates corruption in the index. Every function blocks on the disk.
 
 use bytes::Bytes;
 use engine::{Direction, KeyMeta, KeyRange, Pointer, Value};
 
-use super::{Clue, IndexPage, IndexRow, Location, Piece, Row, Rows, StoredRow, Want};
+use super::{IndexPage, IndexRow, Location, Row};
 use crate::types::{Error, Result};
 
-/// Maximum number of keys in a page with values, and in one read of the index.
-pub(super) const KEYS_MAX: usize = 4096;
-/// Bytes of keys and values after which a page with values ends.
-const BYTES_MAX: usize = 1024 * 1024;
+/// Maximum number of keys in one read of the index.
+const KEYS_MAX: usize = 4096;
 /// Bytes after which a page of the index ends. Each page takes a round trip.
 const INDEX_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// About the bytes that a row of the index takes in a message, besides its key and an inline value.
@@ -25,30 +23,9 @@ pub(super) fn range_after(after: Option<&Bytes>) -> KeyRange {
     after.map_or_else(KeyRange::all, |after| KeyRange::all().after(after, Direction::Forward))
 }
 
-/// Responds to a request for a page of keys. A page with values has at most `limit` keys.
-pub(super) fn page(
-    want: Want,
-    (keys, limit): (Keys<'_>, usize),
-    value: impl Fn(&Pointer) -> std::result::Result<Bytes, Clue>,
-    are_cold: impl Fn(&[Pointer]) -> bool,
-) -> Result<Piece> {
-    match want {
-        Want::Index { after, .. } => Ok(Piece::Index(index_page(after, keys, are_cold)?)),
-        Want::Rows { after, .. } => {
-            let (found, is_last) = next_keys(after.as_ref(), limit, keys)?;
-            let (count, rows) = (found.len(), with_values(found, value));
-            Ok(Piece::Rows(Rows { is_last: is_last && rows.len() == count, rows }))
-        }
-        Want::Keys { after, deleted, .. } => {
-            Piece::keys(with_values(keys(&range_after(after.as_ref()), deleted, limit)?, value))
-        }
-        _ => Err(Error::Malformed("not a request for keys".to_owned())),
-    }
-}
-
 /// Reads a page of the live and deleted keys after `after`, with the locations of their values. `are_cold`
 /// tests whether values miss the page cache.
-fn index_page(
+pub(super) fn index_page(
     mut after: Option<Bytes>,
     keys: Keys<'_>,
     are_cold: impl Fn(&[Pointer]) -> bool,
@@ -83,29 +60,6 @@ pub(super) fn pointers(locations: &[Location]) -> Result<Vec<Pointer>> {
         return Err(Error::Malformed("too many bytes of values in one request".to_owned()));
     }
     Ok(locations.iter().map(|it| it.pointer()).collect())
-}
-
-/// Reads the stored values of as many leading `keys` as fit into a page.
-fn with_values(
-    keys: Vec<KeyMeta>,
-    read: impl Fn(&Pointer) -> std::result::Result<Bytes, Clue>,
-) -> Vec<StoredRow> {
-    let (mut rows, mut bytes) = (Vec::with_capacity(keys.len()), 0);
-    for meta in keys {
-        let ((mut row, compression, pointer), mut corrupt) = (split(meta), None);
-        match pointer.as_ref().map(&read) {
-            Some(Ok(stored)) => row.value = Some(stored),
-            Some(Err(clue)) => corrupt = Some(clue),
-            None => {}
-        }
-        bytes +=
-            row.key.len() + pointer.map_or(row.value.as_ref().map_or(0, Bytes::len), |it| it.len as usize);
-        rows.push(StoredRow { row, compression, corrupt });
-        if bytes >= BYTES_MAX {
-            break;
-        }
-    }
-    rows
 }
 
 /// Splits a version into its row, which has an inline value, its value's compression, and its pointer.

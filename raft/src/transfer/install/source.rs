@@ -9,20 +9,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::{Engine, Image, KeyRange, Place, Pointer, ReadBack, Revision, Value};
+use engine::{Engine, Image, KeyRange, Place, ReadBack, Revision};
 
 use super::inventory::{GroupInventory, Inventory};
 use super::io::Io;
 use super::plan::{Reach, has_reached};
-use super::search::{Clue, search};
+use super::search::search;
 use super::{Location, Piece, Want, rows};
 use crate::consensus::{GroupSet, LogCosts, Memberships, StoredState};
-use crate::local::{Keeping, Met, Versions};
+use crate::local::{Keeping, Met};
 use crate::replica::{AppliedState, CorruptFiles, DiskReads, Holds, Indexes, Lifecycle, Replacement};
 use crate::state::HomeState;
 use crate::transfer::digest::digest;
 use crate::types::request::Member;
-use crate::types::{Error, FormatVersion, Result};
+use crate::types::{Error, Result};
 
 /// How long a request waits for the state machine, which may itself wait for a repair.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,7 +39,6 @@ pub(crate) struct ImageSource {
     pub(crate) corrupt: Arc<CorruptFiles>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) met: Arc<Met>,
-    pub(crate) versions: Arc<Versions>,
     pub(crate) keeping: Arc<Keeping>,
     /// Held while this member scrubs its store, before it consents to a peer discarding the peer's store.
     pub(crate) verifying: tokio::sync::Mutex<()>,
@@ -68,16 +67,11 @@ impl ImageSource {
                 is_leader: self.groups.home.leads_in().is_some(),
                 bytes: engine.value_bytes(),
             }),
-            Want::Index { revision, .. } | Want::Rows { revision, .. } | Want::Keys { revision, .. } => {
+            Want::Index { revision, after } => {
                 let image = self.image(member, revision)?;
                 let read = move |engine: &Engine| {
                     let keys = |range: &_, deleted, limit| engine.keys_of(&image, range, deleted, limit);
-                    rows::page(
-                        want,
-                        (&keys, rows::KEYS_MAX),
-                        |at| value(engine, at),
-                        |at| engine.are_cold(at),
-                    )
+                    Ok(Piece::Index(rows::index_page(after, &keys, |at| engine.are_cold(at))?))
                 };
                 self.read(read).await
             }
@@ -98,11 +92,7 @@ impl ImageSource {
                 let read = move || log.unverified_entry(group, term, index);
                 Ok(Piece::UnverifiedEntry(self.io().run(read).await??))
             }
-            Want::Hold { behind } => {
-                // Below version 9, a peer sends this during its copy too.
-                let keeps_image = !behind.is_empty() && !self.versions.allows(FormatVersion::V9);
-                self.hold(member, behind, keeps_image)
-            }
+            Want::Hold { behind } => self.hold(member, behind, false),
             Want::HoldCopy { behind } => {
                 let (held, sets) = (self.hold(member, behind, true)?, &self.applied.placement().sets);
                 let is_in_set = sets.of_member(member) == self.applied.own_set();
@@ -204,10 +194,6 @@ impl ImageSource {
     /// Consents as [`ImageSource::consent`] does, then durably promises `member` that this member will keep
     /// its own store.
     async fn promise(&self, member: u64, reach: &Reach) -> Result<()> {
-        // An older release would ignore the promise after a rollback.
-        if !self.versions.allows(FormatVersion::V7) {
-            return Err(Error::Unhealthy);
-        }
         self.consent(member, reach).await?;
         let keeping = Arc::clone(&self.keeping);
         self.io().run(move || keeping.promise(member)).await??;
@@ -287,11 +273,6 @@ impl ImageSource {
     fn hold(&self, member: u64, behind: Indexes, keeps_image: bool) -> Result<Piece> {
         if self.holds.hold(member, behind, keeps_image) { Ok(Piece::Held) } else { Err(Error::Compacted) }
     }
-}
-
-/// The stored bytes of a value, or what is left of a corrupt one.
-fn value(engine: &Engine, at: &Pointer) -> std::result::Result<Bytes, Clue> {
-    engine.stored_value(&Value::Pointer(*at)).map_err(|_| Clue::new(at, engine.unverified_bytes(at)))
 }
 
 /// The stored bytes of values by key and revision; `None` for a value that is missing or corrupt. The

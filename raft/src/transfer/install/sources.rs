@@ -22,7 +22,7 @@ use super::source::ImageSource;
 use super::{Attempt, Failure, POLL_INTERVAL, Piece, Want, beside};
 use crate::replica::{HOLD, PAUSE_MAX};
 use crate::transport::{Links, kinds};
-use crate::types::{Error, FormatVersion, HOME, Result, codec, spawn};
+use crate::types::{Error, HOME, Result, codec, spawn};
 
 /// How often peers are reminded to keep their logs. They do so for several times as long.
 const HOLD_INTERVAL: Duration = Duration::from_secs(2);
@@ -44,8 +44,7 @@ pub(in crate::transfer) enum Local<'a> {
 pub(in crate::transfer) struct Sources<'a> {
     pub(super) links: &'a Links,
     local: Local<'a>,
-    /// The members' reports on their stores. Peers below format version 6 send none, and count as running if
-    /// they respond.
+    /// The members' reports on their stores.
     pub(super) inventories: Inventories,
     /// The members that have responded, best first.
     pub(super) members: Vec<u64>,
@@ -86,9 +85,8 @@ impl<'a> Sources<'a> {
             let responses = join_all(sources.members.iter().map(asked)).await;
             let earlier = std::mem::take(&mut sources.inventories);
             for (member, response) in std::mem::take(&mut sources.members).into_iter().zip(responses) {
-                let Ok(Some(inventory)) = response else { continue };
+                let Ok(Some(mut inventory)) = response else { continue };
                 sources.members.push(member);
-                let Some(mut inventory) = inventory else { continue };
                 earlier.get(&member).inspect(|earlier| inventory.add_earlier(earlier));
                 sources.inventories.insert(member, inventory);
             }
@@ -111,11 +109,6 @@ impl<'a> Sources<'a> {
 
     pub(super) fn me(&self) -> u64 {
         self.links.us.member_id
-    }
-
-    /// Whether a member that has responded can decode the messages of `version`.
-    pub(super) fn knows(&self, member: u64, version: FormatVersion) -> bool {
-        self.links.us.versions.peer_knows(member, version)
     }
 
     /// Whether a member that responded to the survey has since become unreachable. If so, data that seems
@@ -152,7 +145,7 @@ impl<'a> Sources<'a> {
         let patience = match want {
             // These read a whole store, and the next ones many values.
             Want::Search(_) | Want::Renewal { .. } | Want::Keep { .. } => Duration::MAX,
-            Want::Keys { .. } | Want::Rows { .. } | Want::Values(_) | Want::ValuesAt { .. } => HOLD,
+            Want::Values(_) | Want::ValuesAt { .. } => HOLD,
             _ if member == self.me() => Duration::MAX,
             _ => SURVEY_TIMEOUT + self.links.silence,
         };
@@ -250,11 +243,7 @@ impl<'a> Sources<'a> {
     ) -> Attempt<Vec<(u64, Bytes)>> {
         let (from, to) = (wanted.start, wanted.end);
         for member in &self.members {
-            let want = if self.inventories.contains_key(member) {
-                Want::EntriesOfTerm { group, term, from, to }
-            } else {
-                Want::Entries { group, from, to }
-            };
+            let want = Want::EntriesOfTerm { group, term, from, to };
             let Ok(Piece::Entries(entries)) = self.ask(*member, want).await else { continue };
             let entries: Vec<_> = entries.into_iter().take_while(|entry| entry.0 == term).collect();
             if !entries.is_empty() {
@@ -301,19 +290,19 @@ impl<'a> Sources<'a> {
         values
     }
 
-    /// Whether `member` leads the home group, and about how many bytes of values it has; `None` below cluster
-    /// version 9, and from a member whose raft is stopped.
+    /// Whether `member` leads the home group, and about how many bytes of values it has; `None` from
+    /// a member whose raft is stopped.
     pub(super) async fn status_of(&self, member: u64) -> Option<(bool, u64)> {
-        match self.ask_at_version_9(member, Want::Status).await? {
+        match self.ask_briefly(member, Want::Status).await? {
             Piece::Status { is_leader, bytes } => Some((is_leader, bytes)),
             _ => None,
         }
     }
 
     /// Reports that this member has fallen behind the log. Returns the longest pause that a peer requests
-    /// before the next copy; none below cluster version 9.
+    /// before the next copy.
     pub(super) async fn backoff(&self) -> Duration {
-        let requests = self.members.iter().map(|member| self.ask_at_version_9(*member, Want::Backoff));
+        let requests = self.members.iter().map(|member| self.ask_briefly(*member, Want::Backoff));
         let pauses = join_all(requests).await.into_iter().filter_map(|response| match response? {
             Piece::Backoff { pause_ms } => Some(Duration::from_millis(pause_ms)),
             _ => None,
@@ -321,12 +310,8 @@ impl<'a> Sources<'a> {
         pauses.max().unwrap_or_default().min(PAUSE_MAX)
     }
 
-    /// Sends a request that needs cluster version 9, and no disk I/O.
-    async fn ask_at_version_9(&self, member: u64, want: Want) -> Option<Piece> {
-        let versions = &self.links.us.versions;
-        if !versions.allows(FormatVersion::V9) && !versions.peer_allows(member, FormatVersion::V9) {
-            return None;
-        }
+    /// Sends a request that needs no disk I/O.
+    async fn ask_briefly(&self, member: u64, want: Want) -> Option<Piece> {
         tokio::time::timeout(SURVEY_TIMEOUT, self.ask(member, want)).await.ok()?.ok()
     }
 
@@ -338,7 +323,7 @@ impl<'a> Sources<'a> {
         let least =
             best.map(|it| (it.0, it.1, it.2, it.3.map(|at| (at.0, at.1.saturating_sub(FOLLOWER_LAG_MAX)))));
         let key = async |member: &u64| {
-            let is_good = self.inventories.contains_key(member) && Some(self.rank(*member)) >= least;
+            let is_good = Some(self.rank(*member)) >= least;
             (!is_good || !matches!(self.status_of(*member).await, Some((false, _))), *member)
         };
         let mut members = join_all(self.members.iter().map(key)).await;
@@ -349,24 +334,15 @@ impl<'a> Sources<'a> {
     /// How good a source `member` is: whether it is in this member's set, is another running member, is no
     /// standby, and how far it has applied the log.
     pub(super) fn rank(&self, member: u64) -> (bool, bool, bool, Option<EntryId>) {
-        let (me, Some(it)) = (self.me(), self.inventories.get(&member)) else {
-            return (true, true, true, None);
-        };
+        let (me, it) = (self.me(), &self.inventories[&member]);
         let is_near = !it.members.iter().any(|own| own.id == member && own.is_standby());
         (it.set == self.inventories[&me].set, it.is_running && member != me, is_near, it.applied)
     }
 
-    /// Requests a member's inventory. `None` without a response; `Some(None)` from an earlier release.
-    async fn inventory_of(&self, member: u64) -> Option<Option<Inventory>> {
-        if member != self.me() {
-            // Every release responds to this, and the handshake has shown its version by then.
-            self.links.for_transfer(member).call(kinds::REACH, Vec::new()).await.ok()?;
-            if !self.knows(member, FormatVersion::V6) {
-                return Some(None);
-            }
-        }
+    /// Requests a member's inventory. `None` without a response.
+    async fn inventory_of(&self, member: u64) -> Option<Inventory> {
         match self.try_ask(member, Want::Inventory).await? {
-            Ok(Piece::Inventory(inventory)) => Some(Some(*inventory)),
+            Ok(Piece::Inventory(inventory)) => Some(*inventory),
             _ => None,
         }
     }

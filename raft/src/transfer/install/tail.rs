@@ -61,7 +61,7 @@ impl NewStore {
     }
 
     /// Appends the log entries that an earlier release saved from the old store. Returns their number.
-    pub(super) fn append_kept(&self, disk: &dyn Disk, kept: &Kept) -> Attempt<u64> {
+    pub(super) fn append_kept(&self, disk: &dyn Disk, kept: &Kept) -> crate::types::Result<u64> {
         kept.restore(disk, self.engine.log(), &position_of(&self.home), |group| self.home.has_ended(group))
     }
 

@@ -1,5 +1,5 @@
 //! Defines the peer messages for fetching watch events from a replica set. The order of fields and variants
-//! defines the wire format. Requires format version 3.
+//! defines the wire format.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -26,12 +26,9 @@ pub(crate) async fn started() -> Cluster {
     cluster
 }
 
-/// Like `started`, at cluster version 3 and with leaders as after [`spread`].
+/// Like `started`, with leaders as after [`spread`].
 pub(crate) async fn settled() -> Cluster {
     let cluster = started().await;
-    for id in 1..=3 {
-        cluster.server(id).until_version_3().await;
-    }
     spread(&cluster).await;
     cluster
 }

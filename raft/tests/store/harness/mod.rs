@@ -203,18 +203,7 @@ impl Server {
         self.store.lease_grant(LeaseGrant { id, ttl_seconds }).await.expect("grant").answer.id
     }
 
-    /// Waits for cluster version 3, which a policy and the reserve need.
-    pub(crate) async fn until_version_3(&self) {
-        let raised = async {
-            while !self.store.allows(raft::FormatVersion::V3) {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), raised).await.expect("the cluster raises its version");
-    }
-
     pub(crate) async fn set_policy(&self, json: serde_json::Value) {
-        self.until_version_3().await;
         self.store.set_policy(&policy(json)).await.expect("the policy is set");
     }
 }

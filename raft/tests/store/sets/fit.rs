@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use raft::FormatVersion;
 use tokio::time::sleep;
 
 use super::{refusal, set, start, unstarted, until};
@@ -15,9 +14,7 @@ const QUOTA_BYTES: i64 = 200_000;
 async fn with_small_member() -> Cluster {
     let mut cluster = unstarted();
     cluster.quotas = [(3, QUOTA_BYTES)].into_iter().collect();
-    let cluster = start(cluster).await;
-    until("version 4", async || cluster.store(1).allows(FormatVersion::V4)).await;
-    cluster
+    start(cluster).await
 }
 
 /// Writes more than `QUOTA_BYTES` to set 1.

@@ -1,7 +1,5 @@
 //! A cluster that is founded with two sets.
 
-use raft::FormatVersion;
-
 use super::six;
 use crate::harness::bytes;
 
@@ -24,7 +22,6 @@ async fn every_member_puts_and_gets_the_keys_of_both_sets() {
         let store = cluster.store(id);
         assert_eq!((store.own_set(), store.is_learner()), (u32::from(id > 3), false));
         assert_eq!(store.voters(), [1, 2, 3].into());
-        assert!(store.allows(FormatVersion::V3), "sets are founded at version 3");
     }
     let error = cluster.store(cluster.leader().await).move_leader(4).await.unwrap_err();
     assert!(error.to_string().contains("choose a member of replica set 0"), "{error}");

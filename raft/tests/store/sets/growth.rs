@@ -8,11 +8,7 @@ use crate::harness::bytes;
 use crate::harness::cluster::{Cluster, member};
 
 async fn three() -> Cluster {
-    let cluster = Cluster::start(3).await;
-    for id in 1..=3 {
-        cluster.server(id).until_version_3().await;
-    }
-    cluster
+    Cluster::start(3).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -113,21 +109,15 @@ async fn a_bad_set_is_refused_before_anything_changes() {
     assert_eq!(store.add_set([4, 5, 5].map(member).into()).await, Err(Error::PeerUrlTaken));
     assert_eq!(store.add_set([3, 4, 5].map(member).into()).await, Err(Error::PeerUrlTaken));
     assert_eq!((store.members().len(), store.groups().unwrap().len()), (3, 1));
-
-    let mut held = Cluster::new(3);
-    held.max_versions.insert(3, FormatVersion::V2);
-    let held = super::start(held).await;
-    let refused = held.store(1).add_set([4, 5, 6].map(member).into()).await;
-    assert!(matches!(refused, Err(Error::Version(_))), "{refused:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_binary_without_sets_cannot_join_one() {
+async fn a_held_member_cannot_join_a_set_of_a_raised_cluster() {
     let mut cluster = three().await;
     add_set(&mut cluster).await;
-    cluster.max_versions.insert(4, FormatVersion::V2);
+    cluster.max_versions.insert(4, FormatVersion::OLDEST);
     let error = cluster.try_copy_to(4).await.unwrap_err();
-    assert!(error.to_string().contains("supports cluster versions up to 2"), "{error}");
+    assert!(error.to_string().contains("supports cluster versions up to 9"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

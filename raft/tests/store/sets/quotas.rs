@@ -4,17 +4,16 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use raft::request::{Put, TxnOp};
-use raft::{Error, FormatVersion, Store};
+use raft::{Error, Store};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::{move_range, six, until};
+use super::{move_range, six};
 use crate::harness::cluster::Cluster;
 use crate::harness::{delete, put, txn};
 
 async fn with_quota(quota: serde_json::Value) -> Cluster {
     let cluster = six().await;
-    until("version 4", async || (1..=6).all(|id| cluster.store(id).allows(FormatVersion::V4))).await;
     cluster.server(1).set_policy(json!({ "quotas": [quota] })).await;
     // Wait until the groups reach their preferred leaders.
     sleep(Duration::from_secs(10)).await;

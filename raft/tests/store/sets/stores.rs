@@ -71,7 +71,6 @@ async fn the_home_log_is_kept_for_a_set_without_a_majority() {
 #[tokio::test(start_paused = true)]
 async fn a_member_copies_a_peer_whose_history_starts_where_it_joined() {
     let mut cluster = Cluster::start(3).await;
-    cluster.server(1).until_version_3().await;
     let old = cluster.server(1).put("a", "1").await;
     cluster.server(1).put("a", "2").await;
     grow(&mut cluster).await;

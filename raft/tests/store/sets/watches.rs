@@ -397,9 +397,6 @@ async fn thousands_of_watchers_on_one_stream_share_their_requests() {
 #[tokio::test(start_paused = true)]
 async fn streams_from_before_the_division_go_on_and_outlast_it() {
     let mut cluster = Cluster::start(3).await;
-    for id in 1..=3 {
-        cluster.server(id).until_version_3().await;
-    }
     let mut live = watch(cluster.server(2), keys("z", "")).await;
     let mut slow = watch(cluster.server(3), WatchCreate { fragment: true, ..keys("y", "") }).await;
     let (names, server) = (["y1", "y2", "y3"], cluster.server(1));

@@ -12,11 +12,6 @@ pub(super) fn parse(text: &str) -> Result<Policy, String> {
     Ok(policy)
 }
 
-/// Whether the policy in `text` lists its rules, instead of leaving them to the default.
-pub(super) fn lists_rules(text: &str) -> bool {
-    fields(text).is_ok_and(|fields| fields.contains_key("rules"))
-}
-
 fn fields(text: &str) -> Result<serde_json::Map<String, serde_json::Value>, String> {
     document::fields::<PolicyFile>(
         text,

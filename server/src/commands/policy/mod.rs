@@ -10,11 +10,10 @@ use std::path::PathBuf;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use clap::{Parser, Subcommand};
-use raft::FormatVersion;
 use raft::policy::{Method, Policy};
 use serde_json::json;
 use server::client::{Client, ClientError, interval, policy_request};
-use server::pb::keelsonpb::{PolicyGetRequest, PolicySetRequest, QuotaUsage, VersionListRequest};
+use server::pb::keelsonpb::{PolicyGetRequest, PolicySetRequest, QuotaUsage};
 use tonic::{Code, Status};
 
 use super::document::{from_json, read, text, to_json};
@@ -97,34 +96,18 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             let (policy, _) = get(&flags)?;
             Ok(if flags.json { format!("{}\n", to_json(&policy)) } else { text::yaml(&policy) })
         }
-        Action::Set { file, dry_run } => {
-            let (policy, lists_rules) = read(file, |text| Ok((file::parse(text)?, file::lists_rules(text))))?;
-            set(&flags, &policy, lists_rules, *dry_run)
-        }
-        Action::Reset { dry_run } => set(&flags, &Policy::default(), false, *dry_run),
+        Action::Set { file, dry_run } => set(&flags, &read(file, file::parse)?, *dry_run),
+        Action::Reset { dry_run } => set(&flags, &Policy::default(), *dry_run),
         Action::Usage => usage(&flags),
         Action::Classify(request) => classify(&flags, request),
     }
 }
 
-/// Sets `policy`. Unless the operator `lists_rules`, it gets the default rules of the cluster's version.
-fn set(flags: &Flags, policy: &Policy, lists_rules: bool, dry_run: bool) -> Result<String, Failure> {
-    let (policy, response) = &block_on(async {
+fn set(flags: &Flags, policy: &Policy, dry_run: bool) -> Result<String, Failure> {
+    let response = block_on(async {
         let client = Client::connect(&flags.store.store()).await?;
-        let number = received(client.versions().version_list(VersionListRequest {}).await)?.cluster_version;
-        let version = FormatVersion::supported(number).unwrap_or(FormatVersion::NEWEST);
-        if lists_rules
-            && version < FormatVersion::V9
-            && policy.rules.iter().any(|rule| rule.kubernetes.is_some())
-        {
-            return Err(Failure::failed(&format!(
-                "a rule with `kubernetes` needs cluster version 9, but the cluster is at {version}; leave the rule out, or upgrade all \
-                 members and remove --max-cluster-version"
-            )));
-        }
-        let policy = policy.clone().for_version(version);
-        let request = policy_request(PolicySetRequest { policy: to_json(&policy), dry_run });
-        Ok((policy, received(client.policies().policy_set(request).await)?))
+        let request = policy_request(PolicySetRequest { policy: to_json(policy), dry_run });
+        received(client.policies().policy_set(request).await)
     })??;
     let changes = text::changes(&from_json(&response.previous_policy)?, policy);
     let warnings = review::warnings(policy, &response.usage);
@@ -209,9 +192,9 @@ fn get(flags: &Flags) -> Result<(Policy, Vec<QuotaUsage>), Failure> {
 fn received<T>(response: Result<tonic::Response<T>, Status>) -> Result<T, Failure> {
     match response {
         Ok(response) => Ok(response.into_inner()),
-        Err(status) if status.code() == Code::Unimplemented => Err(Failure::failed(
-            &"the endpoint has no policy: it is an etcd, or a Keelson without support for cluster version 3; use an upgraded member",
-        )),
+        Err(status) if status.code() == Code::Unimplemented => {
+            Err(Failure::failed(&"the endpoint has no policy: it is an etcd, or a Keelson before 0.1.6"))
+        }
         Err(status) => Err(ClientError::from(status).into()),
     }
 }

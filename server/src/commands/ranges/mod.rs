@@ -22,8 +22,6 @@ use tonic::{Code, Response, Status};
 use super::flags::{StoreFlags, parse};
 use super::{Failure, block_on, endpoints, output};
 
-const OLD_MEMBER: &str = "the endpoint does not support cluster version 3; use an upgraded member";
-
 /// Show the ranges with their raft group, size and load; change them online, or the policy that manages them
 #[derive(Debug, Parser)]
 #[command(name = "keelson ranges", bin_name = "keelson ranges", after_help = EXAMPLES)]
@@ -118,13 +116,12 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 fn list(flags: &Flags) -> Result<String, Failure> {
     read(flags, async |groups| match groups.range_stats(RangeStatsRequest {}).await {
         // The owners are known even while a replica set is unavailable.
-        Err(status) if matches!(status.code(), Code::Unimplemented | Code::Unavailable) => {
+        Err(status) if status.code() == Code::Unavailable => {
             let listed = groups.range_list(RangeListRequest {}).await?;
-            let reason = match status.code() {
-                Code::Unimplemented => OLD_MEMBER.to_owned(),
-                _ => format!("{}; keys that cannot be counted show as 0", ClientError::from(status.clone())),
-            };
-            output::report(&format!("keelson: warning: no sizes or load: {reason}"));
+            let reason = ClientError::from(status);
+            output::report(&format!(
+                "keelson: warning: no sizes or load: {reason}; keys that cannot be counted show as 0"
+            ));
             Ok(listed.map(|listed| report::owners(&listed.ranges, flags.json)))
         }
         stats => Ok(stats?.map(|stats| report::stats(&stats, flags.json))),
@@ -155,11 +152,6 @@ fn call<T>(
 fn received<T>(client: &Client, response: Result<Response<T>, Status>) -> Result<T, Failure> {
     match response {
         Ok(response) => Ok(response.into_inner()),
-        Err(status)
-            if status.code() == Code::Unimplemented && !status.message().starts_with("unknown service") =>
-        {
-            Err(Failure::failed(&OLD_MEMBER))
-        }
         Err(status) => Err(ClientError::from(client.explain(status)).into()),
     }
 }

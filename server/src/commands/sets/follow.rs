@@ -8,7 +8,6 @@ use std::time::Duration;
 use server::client::{Client, ClientError, ClientOptions};
 use server::pb::keelsonpb::{OwnedRange, RangeMove, SetListRequest, SetListResponse};
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Code;
 
 use super::report;
 use crate::commands::{Failure, output};
@@ -28,8 +27,6 @@ pub(in crate::commands) async fn find(
 ) -> Result<Option<RangeMove>, Failure> {
     let moves = match client.sets().set_list(SetListRequest::default()).await {
         Ok(status) => status.into_inner().moves,
-        // An older member is in a cluster with one set.
-        Err(status) if status.code() == Code::Unimplemented => return Ok(None),
         Err(status) => return Err(ClientError::from(status).into()),
     };
     let has_key =

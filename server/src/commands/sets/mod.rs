@@ -209,7 +209,7 @@ fn received<T>(response: Result<Response<T>, Status>) -> Result<T, Failure> {
     match response {
         Ok(response) => Ok(response.into_inner()),
         Err(status) if status.code() == Code::Unimplemented => Err(Failure::failed(
-            &"the endpoint knows no replica sets: it is an etcd, or a Keelson without support for cluster version 3; use an upgraded member",
+            &"the endpoint knows no replica sets: it is an etcd, or a Keelson before 0.1.6",
         )),
         Err(status) => Err(server::client::ClientError::from(status).into()),
     }

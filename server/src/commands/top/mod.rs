@@ -149,7 +149,7 @@ impl Source {
 async fn fetch(client: &Client, request: TopRequest) -> Result<Report, ClientError> {
     let response = match tokio::time::timeout(TIMEOUT, client.activity().top(request)).await {
         Ok(Err(status)) if status.code() == Code::Unimplemented => Err(Status::unimplemented(
-            "the endpoint reports no activity: it is an etcd, or a Keelson without support for cluster version 3; use an upgraded member",
+            "the endpoint reports no activity: it is an etcd, or a Keelson before 0.1.6",
         )),
         Ok(response) => response,
         Err(_) => Err(Status::deadline_exceeded(format!("no response within {} s", TIMEOUT.as_secs()))),

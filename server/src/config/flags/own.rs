@@ -54,7 +54,7 @@ pub(crate) struct OwnFlags {
     /// data if all other listed members are empty. Writes that it does not have are lost.
     #[arg(long, default_value = "")]
     pub(crate) auto_join_recover: String,
-    /// Highest cluster version to allow, so that an upgrade can be rolled back. With 0, the version is raised once all members
+    /// Highest cluster version to allow, so that an upgrade can be rolled back; at least 9. With 0, the version is raised once all members
     /// support a higher one.
     #[arg(long, default_value = "0")]
     pub(crate) max_cluster_version: Whole32,
@@ -70,7 +70,7 @@ pub(crate) struct OwnFlags {
     /// set stores only its own keys, in at least one raft group. 0 means one set of all members.
     #[arg(long, default_value = "0")]
     pub(crate) replication_factor: Whole32,
-    /// Compress new values with zstd before they are replicated and stored, once the cluster version is 3. Clients see no difference.
+    /// Compress new values with zstd before they are replicated and stored. Clients see no difference.
     /// Set it alike on all members.
     #[arg(long, default_value = "true")]
     pub(crate) value_compression: Switch,

@@ -55,15 +55,14 @@ impl Copier<'_> {
     async fn plain(mut self, listed: Lists) -> std::result::Result<u64, CopyError> {
         let mut wanted = share_plain(listed, &mut self.sources, self.backup, self.catalogue).await?;
         let unverified = self.verify_on_members(&wanted).await?;
-        for (files, _) in wanted.iter_mut().zip(&self.sources).filter(|(_, source)| source.verifies) {
+        for files in &mut wanted {
             self.keep_apart(files, |name| unverified.contains(name));
         }
         // To open the copy in S3 would take requests for each of its files, the shared ones too.
-        let on_members = if self.catalogue.directory().is_none() && self.sources.iter().all(|it| it.verifies)
-        {
+        let on_members = if self.catalogue.directory().is_none() {
             self.check_current()?;
             // The location may have an intact copy of a file that is corrupt on a member.
-            self.verify_before_copy(None, unverified.clone()).await?.ok()
+            self.verify_before_copy(unverified.clone()).await?.ok()
         } else {
             None
         };
@@ -85,9 +84,7 @@ impl Copier<'_> {
         recipients: &Recipients,
     ) -> std::result::Result<u64, CopyError> {
         self.check_current()?;
-        let serves_ranges = self.sources.iter().all(|source| source.serves_ranges);
-        let staged = if serves_ranges { None } else { Some(self.stage().await?) };
-        let opened = self.verify_before_copy(staged.as_ref(), BTreeSet::new()).await?;
+        let opened = self.verify_before_copy(BTreeSet::new()).await?;
         if let Err(Unusable::Corrupt { .. }) = opened {
             // So that the member finds the corruption too, and repairs it.
             self.verify_on_members(&listed).await?;
@@ -97,11 +94,10 @@ impl Copier<'_> {
             share_encrypted(listed, &mut self.sources, self.backup, self.catalogue, recipients).await?;
         let unverified = self.verify_on_members(&wanted).await?;
         if !unverified.is_empty() {
-            let tainted = self.verify_before_copy(staged.as_ref(), unverified).await??.tainted;
+            let tainted = self.verify_before_copy(unverified).await??.tainted;
             wanted.iter_mut().for_each(|files| self.keep_apart(files, |name| tainted.contains_key(name)));
             warn_tainted(&tainted);
         }
-        drop(staged);
         self.backup.verified = true;
         Ok(self.transfer(wanted).await?)
     }
@@ -148,17 +144,12 @@ impl Copier<'_> {
             .collect())
     }
 
-    /// Runs [`Checkpoints::verify`] on the staged copy if there is one, or else on the members' files. The
-    /// outer error is a connection failure.
+    /// Runs [`Checkpoints::verify`] on the members' files. The outer error is a connection failure.
     async fn verify_before_copy(
         &mut self,
-        staged: Option<&Checkpoints>,
         names: BTreeSet<String>,
     ) -> Result<std::result::Result<Verified, Unusable>> {
-        match staged {
-            Some(staged) => Ok(staged.verify(&names)),
-            None => remote::verify(&mut self.sources, names, self.how.rate).await,
-        }
+        remote::verify(&mut self.sources, names, self.how.rate).await
     }
 
     /// Downloads all files to `TMPDIR`.

@@ -168,12 +168,8 @@ async fn store(
         sources.iter().map(|source| with_stored_names(source, &backup)).collect::<Result<_>>()?;
     let mut backup = backup.with_format(sets, encrypts);
     let confirmations = try_join_all(sources.iter_mut().map(Source::is_confirmed)).await?;
-    backup.confirmed = if confirmations.contains(&Some(false)) {
-        Some(false)
-    } else {
-        confirmations.into_iter().min().flatten()
-    };
-    if backup.confirmed != Some(true) && !how.allows_stale {
+    backup.confirmed = Some(!confirmations.contains(&false));
+    if confirmations.contains(&false) && !how.allows_stale {
         return Err(BackupError::NoQuorum);
     }
     prepare(&mut sources, &mut backup, catalogue, how).await?;
@@ -199,9 +195,7 @@ async fn prepare(
     how: &SaveOptions,
 ) -> Result<()> {
     // The copy reports checkpoints that do not open.
-    if sources.iter().all(|source| source.serves_ranges)
-        && let Ok(opened) = remote::verify(sources, BTreeSet::new(), None).await?
-    {
+    if let Ok(opened) = remote::verify(sources, BTreeSet::new(), None).await? {
         backup.describe(&opened.archive, opened.clocks);
         how.admit(backup, catalogue)?;
         if let Some(keep) = how.thin_to {

@@ -111,9 +111,6 @@ pub(super) async fn share_plain(
                     Ok(()) => unverified.push(copy(known.crc)),
                     Err(error) => warn_copying(&error),
                 }
-                if !sources[number].verifies && present.contains(&file.stored) {
-                    file.stored = backup.own_name(&file.name);
-                }
             } else if present.contains(&file.stored) {
                 // An interrupted backup has left it. If it cannot be read, it is replaced.
                 unverified.extend(catalogue.crc(&copy(0), &mut |_| ()).map(copy));

@@ -12,7 +12,7 @@ use tonic::{Request, Streaming};
 use super::checkpoints::Unusable;
 use super::meter::Meter;
 use super::{BackupError, Result};
-use crate::api::checkpoints::{IS_CONFIRMED, IS_INTACT, SERVES_RANGES, VERIFIES, WANTED_SET};
+use crate::api::checkpoints::{IS_CONFIRMED, IS_INTACT, VERIFIES, WANTED_SET};
 use crate::client::{Client, ClientError};
 use crate::protocol::pb::keelsonpb as pb;
 
@@ -31,10 +31,6 @@ pub(super) struct Source {
     pub(super) set: Option<SetId>,
     pub(super) cluster_id: u64,
     pub(super) member_id: u64,
-    /// Whether [`Source::read`] works. Members up to release 26b16b3 serve only whole files.
-    pub(super) serves_ranges: bool,
-    /// Whether the member verifies files and reports its quorum. Members up to release 26ac069 do not.
-    pub(super) verifies: bool,
     last_request: Instant,
     pub(super) files: Vec<pb::CheckpointFile>,
     /// The serials of the checkpoints that this one continues, and last its own. Empty if the member zeroes no
@@ -58,7 +54,6 @@ impl Source {
         }
         let answers = client.backups().checkpoint(request).await;
         let answers = answers.map_err(|status| ClientError::from(client.explain(status)))?;
-        let serves_ranges = answers.metadata().contains_key(SERVES_RANGES);
         let verifies = answers.metadata().contains_key(VERIFIES);
         let mut answers = answers.into_inner();
         let pb::CheckpointResponse { header, files, serials, .. } = match answers.message().await {
@@ -66,6 +61,11 @@ impl Source {
             // An etcd with TLS rejects the method only after it has sent headers.
             Err(status) => return Err(ClientError::from(client.explain(status)).into()),
         };
+        if !verifies {
+            let reason =
+                "the member runs a release before 0.1.6; upgrade it, or use its own release of keelson";
+            return Err(ClientError::from(tonic::Status::failed_precondition(reason)).into());
+        }
         let header = header.unwrap_or_default();
         Ok(Source {
             asks,
@@ -73,8 +73,6 @@ impl Source {
             set,
             cluster_id: header.cluster_id,
             member_id: header.member_id,
-            serves_ranges,
-            verifies,
             last_request: Instant::now(),
             files,
             serials,
@@ -104,23 +102,21 @@ impl Source {
 
     /// Whether the member finds a file intact. If it finds corruption, it starts a repair.
     pub(super) async fn vouches_for(&mut self, name: &str) -> Result<bool> {
-        Ok(self.query(&format!("{name}{IS_INTACT}")).await? == Some(true))
+        self.query(&format!("{name}{IS_INTACT}")).await
     }
 
-    /// Whether a quorum confirmed that the checkpoint is up to date; `None` if the member cannot say.
-    pub(super) async fn is_confirmed(&mut self) -> Result<Option<bool>> {
+    /// Whether a quorum confirmed that the checkpoint is up to date.
+    pub(super) async fn is_confirmed(&mut self) -> Result<bool> {
         self.query(IS_CONFIRMED).await
     }
 
-    async fn query(&mut self, query: &str) -> Result<Option<bool>> {
-        let mut response = None;
-        if self.verifies {
-            let read = |data: &[u8]| {
-                response = Some(data == [1]);
-                Ok(())
-            };
-            self.download(query, 1, None, read).await?;
-        }
+    async fn query(&mut self, query: &str) -> Result<bool> {
+        let mut response = false;
+        let read = |data: &[u8]| {
+            response = data == [1];
+            Ok(())
+        };
+        self.download(query, 1, None, read).await?;
         Ok(response)
     }
 

@@ -22,7 +22,6 @@ const TTL: i64 = 3600;
 /// Adds and starts member 1 as the standby of member 0.
 pub(super) async fn add_standby(hosts: &mut Hosts) {
     let command = format!("sets add-member 0 m1={} --standby", hosts.peer_url(1));
-    // The command fails until the cluster version has risen.
     let add = async || (run(hosts, &command).is_ok() || hosts.members(0).await == 2).then_some(());
     eventually("the addition", add).await;
     hosts.start(1, 2, EXISTING);

@@ -102,7 +102,6 @@ async fn scrape_all(address: SocketAddr) -> String {
     let mut sets = SetsClient::new(Connection::new(address).await);
     let standby = NewMember { peer_urls: vec![format!("http://127.0.0.1:{}", port())] };
     loop {
-        // The requests fail until the cluster version is raised.
         let _ =
             soon(policies.policy_set(PolicySetRequest { policy: policy.to_owned(), dry_run: false })).await;
         let mut add =

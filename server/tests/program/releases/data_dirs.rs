@@ -11,7 +11,7 @@ const AS_M1: &str =
     "--name=m1 --initial-advertise-peer-urls=unix://m1:2380 --initial-cluster=m1=unix://m1:2380";
 
 impl Fixture {
-    fn files(&self, dirs: &[&str]) -> BTreeMap<PathBuf, Vec<u8>> {
+    pub(super) fn files(&self, dirs: &[&str]) -> BTreeMap<PathBuf, Vec<u8>> {
         let entries = dirs.iter().flat_map(|dir| std::fs::read_dir(self.dir.path().join(dir)).unwrap());
         entries
             .map(|entry| entry.unwrap().path())
@@ -19,7 +19,7 @@ impl Fixture {
             .collect()
     }
 
-    fn inspect(&self, dir: &str) -> serde_json::Value {
+    pub(super) fn inspect(&self, dir: &str) -> serde_json::Value {
         serde_json::from_str(&self.run(&format!("inspect {dir} --json")).1).unwrap()
     }
 

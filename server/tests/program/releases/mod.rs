@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 mod data_dirs;
+mod first_start;
 mod format10;
 mod format3;
 mod format4;
@@ -61,9 +62,13 @@ impl Fixture {
     }
 
     fn start_with<const N: usize>(&self, more_flags: &str) -> [Member; N] {
-        let begun: [_; N] = std::array::from_fn(|n| {
+        self.start_members(std::array::from_fn(|n| n + 1), more_flags)
+    }
+
+    fn start_members<const N: usize>(&self, numbers: [usize; N], more_flags: &str) -> [Member; N] {
+        let begun = numbers.map(|n| {
             let address = SocketAddr::from(([127, 0, 0, 1], port()));
-            (address, Running::begin(&mut self.command(&format!("{} {more_flags}", flags(n + 1, address)))))
+            (address, Running::begin(&mut self.command(&format!("{} {more_flags}", flags(n, address)))))
         });
         begun.map(|(address, (process, lines))| {
             lines.find("ready to serve client requests");

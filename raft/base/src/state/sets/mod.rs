@@ -51,7 +51,7 @@ pub struct Sets {
     /// Ranges that are still to move; the first is moving.
     pub jobs: VecDeque<MoveJob>,
     pub pace: MovePace,
-    /// Why the last move to each set was abandoned, until another is queued. Since format version 4.
+    /// Why the last move to each set was abandoned, until another is queued.
     #[serde(default, skip_serializing_if = "VecMap::is_empty")]
     pub abandoned: VecMap<SetId, String>,
 }

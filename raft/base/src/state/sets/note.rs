@@ -1,5 +1,4 @@
-//! Defines the logged changes (notes) of replica sets and moves. They require format version 3, unless stated
-//! otherwise.
+//! Defines the logged changes (notes) of replica sets and moves.
 
 use bytes::Bytes;
 use engine::KeyRange;
@@ -60,7 +59,7 @@ pub enum SetNote {
         txn: TxnId,
         modified: Vec<(i64, u32)>,
     },
-    /// Abandons the first move for this reason; slices that have moved stay moved. Since format version 4.
+    /// Abandons the first move for this reason; slices that have moved stay moved.
     Abandon(String),
 }
 

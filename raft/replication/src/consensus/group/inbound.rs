@@ -28,7 +28,7 @@ use crate::consensus::types::{TypeConfig, position};
 use crate::consensus::wire;
 use crate::local::identity::Division;
 use crate::replica::{AppliedState, Availability, Lifecycle, OtherGroups, Participation, Replacement, Tail};
-use crate::types::{Boxed, Error, FormatVersion, HOME, boxed};
+use crate::types::{Boxed, Error, HOME, boxed};
 
 /// Once the appends in flight total this many bytes, they are checked against the free space even if
 /// maintenance has not yet found the disk full, as happens after a start.
@@ -147,10 +147,7 @@ impl RaftService {
     /// Whether the leader may delay commit notices to this member. With several groups it may not, since
     /// evaluators and readers wait for cuts.
     fn is_idle(&self) -> bool {
-        !self.tail.is_wanted()
-            && self.other_groups.is_empty()
-            && !self.applied.is_divided()
-            && self.applied.cluster_version() >= FormatVersion::V3
+        !self.tail.is_wanted() && self.other_groups.is_empty() && !self.applied.is_divided()
     }
 
     /// Returns this member's vote if its log has reached the leader's last purged entry. Otherwise triggers a

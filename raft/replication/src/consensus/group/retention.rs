@@ -32,7 +32,7 @@ use crate::consensus::snapshots::Snapshots;
 use crate::consensus::types::position;
 use crate::replica::{AppliedState, Holds, OtherGroups};
 use crate::types::sets::FIRST_SET;
-use crate::types::{FormatVersion, HOME, is_majority};
+use crate::types::{HOME, is_majority};
 
 /// Timeout for openraft to build its snapshot, which is only a log position.
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(5);
@@ -103,7 +103,7 @@ impl Retention {
             let applied = if self.is_only_group() { u64::MAX } else { self.majority.index(group.id()) };
             floor = floor.max(without.min(Some(applied)));
         }
-        if self.may_abandon() && self.engine.is_short_of_space() {
+        if self.engine.is_short_of_space() {
             return floor;
         }
         Some(floor?.min(self.holds.floor(group.id())))
@@ -120,9 +120,6 @@ impl Retention {
     ) -> BTreeSet<u64> {
         let (backlogs, limit, mut abandoned) =
             (&self.holds.backlogs, self.costs.kept_log_bytes, BTreeSet::new());
-        if !self.may_abandon() {
-            return abandoned;
-        }
         let floor = self.applied.log_floor(group.id());
         let held = |member| self.holds.reached(member, group.id(), floor);
         let needs = replicas.iter().map(|(member, it)| (*member, held(*member).unwrap_or(it.has)));
@@ -163,11 +160,6 @@ impl Retention {
             || progress.is_some_and(|progress| progress.is_active)
             || group.since_elected(term) < group.election;
         Replica { is_active, has: progress.map_or(0, |progress| progress.has) }
-    }
-
-    /// With several groups below cluster version 3, a member cannot carry entries over to a new store.
-    fn may_abandon(&self) -> bool {
-        self.is_only_group() || self.applied.cluster_version() >= FormatVersion::V3
     }
 
     fn is_only_group(&self) -> bool {

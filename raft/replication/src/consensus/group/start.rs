@@ -70,7 +70,6 @@ impl Starter {
             links: Arc::clone(&self.links),
             group: id,
             reversions: Arc::clone(&reversions),
-            applied: Arc::clone(&self.applied),
             awaited: Arc::clone(&self.awaited),
             leading: Arc::clone(&leading),
             purge_index: Arc::default(),

@@ -88,7 +88,6 @@ impl Publisher {
         }
         if effects.members {
             state.publish_members();
-            self.compression.set_cluster_version(state.reader().cluster_version());
         }
         self.count(entries, &effects);
         if effects.compacted.is_some() {

@@ -48,7 +48,7 @@ use crate::eval::Touched;
 use crate::state::{Note, Order};
 use crate::types::auth::Caller;
 use crate::types::request::RangeChange;
-use crate::types::{Command, Error, FormatVersion, HOME, Lock, Reply, TxnId};
+use crate::types::{Command, Error, HOME, Lock, Reply, TxnId};
 
 /// Pause before a lock is requested again.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
@@ -61,8 +61,6 @@ const EXPIRY_EXTENSION: Duration = Duration::from_secs(60);
 pub(crate) struct Coordinator {
     /// The fence under which locks are taken.
     fence: Order,
-    /// The cluster version, which determines the locks that the groups support.
-    version: FormatVersion,
     /// The number to assign to the next transaction that starts.
     next: u64,
     running: BTreeMap<u64, Transaction>,
@@ -121,10 +119,6 @@ impl Coordinator {
         self.running.values_mut().for_each(|running| running.supply = Supply::Nothing);
     }
 
-    pub(crate) fn set_version(&mut self, version: FormatVersion) {
-        self.version = version;
-    }
-
     /// Queues a transaction: a write, or a command that must lock `keys`.
     pub(crate) fn submit(
         &mut self,
@@ -145,7 +139,7 @@ impl Coordinator {
             }
             _ => (keys, Vec::new()),
         };
-        let sharing = command.as_write().filter(|_| self.shares_claims());
+        let sharing = command.as_write();
         let (written, shape) =
             (sharing.map(Touched::written_by), sharing.map_or(Shape::Exclusive, Shape::of));
         self.waiting.push(Transaction {
@@ -194,8 +188,8 @@ impl Coordinator {
             if may_conflict {
                 claims.add(&next);
             }
-            // Below version 8 a lease's lock does not cover its keys, so the groups lock all of theirs.
-            let lists_keys = !next.is_large_revocation() || self.version < FormatVersion::V8;
+            // A lease's lock covers its keys.
+            let lists_keys = !next.is_large_revocation();
             for (keys, group) in layout.parts_to_lock(&next.keys, next.revokes()) {
                 next.locks.entry(group).or_default().extend(lists_keys.then_some(keys));
             }
@@ -234,7 +228,7 @@ impl Coordinator {
         is_held: impl Fn(GroupId, TxnId) -> bool,
         now: Instant,
     ) -> Vec<(GroupId, Lock, Option<i64>)> {
-        let (mut requests, shares_claims) = (Vec::new(), self.shares_claims());
+        let mut requests = Vec::new();
         let (first, mut retry_at) = (self.txn_id(0), None);
         for (&number, running) in &mut self.running {
             let txn = TxnId { number, ..first };
@@ -245,9 +239,7 @@ impl Coordinator {
                 running.retry_at = Some(now + LOCK_RETRY);
                 for (group, keys) in running.locks.iter().filter(|(group, _)| !is_held(**group, txn)) {
                     // A group recognizes a revocation by its lease: see `group::lock_queue`.
-                    let lease =
-                        running.revokes().filter(|_| shares_claims || running.lease_locks.contains(group));
-                    requests.push((*group, Lock { txn, keys: keys.clone() }, lease));
+                    requests.push((*group, Lock { txn, keys: keys.clone() }, running.revokes()));
                 }
             }
             retry_at = retry_at.into_iter().chain(running.retry_at).min();
@@ -494,12 +486,6 @@ impl Coordinator {
         TxnId { term: self.fence.term, generation: self.fence.generation, number }
     }
 
-    /// Whether several transactions may lock a key at once. Below version 7 they could starve a group's own
-    /// writes.
-    fn shares_claims(&self) -> bool {
-        self.version >= FormatVersion::V7
-    }
-
     /// Ends a stalled transaction, and parks its request. A slice, an expiry or a retirement has no reply,
     /// and restarts by itself.
     fn withdraw(&mut self, txn: Transaction, number: Option<u64>, group: GroupId) -> Ended {
@@ -566,9 +552,8 @@ mod tests {
     }
 
     /// Starts transactions that each compare the first key, and delete the second as a range.
-    fn guarded(keys: &[[&'static str; 2]], shares: bool) -> (Coordinator, Layout, Vec<Receiver<Settled>>) {
+    fn guarded(keys: &[[&'static str; 2]]) -> (Coordinator, Layout, Vec<Receiver<Settled>>) {
         let (mut across, layout, now) = (Coordinator::default(), Layout::default(), Instant::now());
-        across.set_version(if shares { FormatVersion::V7 } else { FormatVersion::V6 });
         let submit = |&[guard, key]: &[&'static str; 2]| {
             let (result, target) = (CompareResult::Equal, CompareTarget::Version(1));
             let compare = vec![Compare { key: guard.into(), range_end: "".into(), result, target }];
@@ -586,21 +571,19 @@ mod tests {
 
     #[test]
     fn range_deletions_share_only_the_keys_that_they_read() {
-        for (keys, shares, running, why) in [
-            (&[["g", "a"], ["g", "b"]][..], true, 2, "both read g"),
-            (&[["g", "a"], ["g", "b"]], false, 1, "below version 7"),
-            (&[["g", "a"], ["h", "a"]], true, 1, "both write a"),
-            (&[["g", "a"], ["a", "b"]], true, 1, "a reader after a writer"),
-            (&[["g", "a"], ["h", "g"], ["g", "b"]], true, 1, "a reader behind a writer that waits"),
+        for (keys, running, why) in [
+            (&[["g", "a"], ["g", "b"]][..], 2, "both read g"),
+            (&[["g", "a"], ["h", "a"]], 1, "both write a"),
+            (&[["g", "a"], ["a", "b"]], 1, "a reader after a writer"),
+            (&[["g", "a"], ["h", "g"], ["g", "b"]], 1, "a reader behind a writer that waits"),
         ] {
-            assert_eq!(guarded(keys, shares).0.running(), running, "{why}");
+            assert_eq!(guarded(keys).0.running(), running, "{why}");
         }
     }
 
     #[test]
     fn a_waiting_write_is_shed_once_it_is_abandoned_or_late() {
-        let (mut across, layout, mut responses) =
-            guarded(&[["g", "a"], ["h", "g"], ["g", "b"], ["h", "a"]], true);
+        let (mut across, layout, mut responses) = guarded(&[["g", "a"], ["h", "g"], ["g", "b"], ["h", "a"]]);
         let now = Instant::now();
         assert!(across.shed(now).is_empty());
         drop(responses.remove(1));
@@ -610,31 +593,25 @@ mod tests {
     }
 
     #[test]
-    fn a_large_revocation_locks_only_its_lease_from_version_8_and_excludes_moves() {
-        for (version, ranges) in [(FormatVersion::V7, 1), (FormatVersion::V8, 0)] {
-            let (mut across, (_, layout, now)) = (Coordinator::default(), two_conflicting(None));
-            across.set_version(version);
-            let moving = Command::Range(RangeChange::Move { key: "a".into(), to: 2 });
-            for command in [Command::LeaseRevoke(7), moving] {
-                across.submit(Caller::Member, command, vec![KeyRange::all()], None, now + TIMEOUT);
-            }
-            across.start_waiting(&layout, now);
-            let requests = across.lock_requests(|_, _| false, now);
-            assert!(
-                matches!(&requests[..], [(1, lock, Some(7))] if lock.keys.len() == ranges),
-                "{requests:?}"
-            );
-            let delete = DeleteRange { key: "a".into(), range_end: "".into(), prev_kv: false };
-            across.submit(
-                Caller::Member,
-                Command::Write(Write::DeleteRange(delete)),
-                Vec::new(),
-                None,
-                now + TIMEOUT,
-            );
-            across.start_waiting(&layout, now);
-            assert_eq!(across.running(), 2, "a write overtakes the move");
+    fn a_large_revocation_locks_only_its_lease_and_excludes_moves() {
+        let (mut across, (_, layout, now)) = (Coordinator::default(), two_conflicting(None));
+        let moving = Command::Range(RangeChange::Move { key: "a".into(), to: 2 });
+        for command in [Command::LeaseRevoke(7), moving] {
+            across.submit(Caller::Member, command, vec![KeyRange::all()], None, now + TIMEOUT);
         }
+        across.start_waiting(&layout, now);
+        let requests = across.lock_requests(|_, _| false, now);
+        assert!(matches!(&requests[..], [(1, lock, Some(7))] if lock.keys.is_empty()), "{requests:?}");
+        let delete = DeleteRange { key: "a".into(), range_end: "".into(), prev_kv: false };
+        across.submit(
+            Caller::Member,
+            Command::Write(Write::DeleteRange(delete)),
+            Vec::new(),
+            None,
+            now + TIMEOUT,
+        );
+        across.start_waiting(&layout, now);
+        assert_eq!(across.running(), 2, "a write overtakes the move");
     }
 
     #[test]
@@ -651,7 +628,6 @@ mod tests {
         };
         let (mut across, (_, mut layout, now)) = (Coordinator::default(), two_conflicting(None));
         layout.ranges.assign(&KeyRange::single(b"home"), HOME);
-        across.set_version(FormatVersion::V8);
         across.submit(Caller::Member, write("g", "a"), Vec::new(), None, now + TIMEOUT);
         across.start_waiting(&layout, now);
         assert!(!across.has_locks_for(&write("g", "a"), &layout));

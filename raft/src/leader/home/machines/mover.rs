@@ -16,7 +16,6 @@ use tokio::time::Instant;
 
 use super::Layout;
 use crate::state::{SetNote, Sets, Slice};
-use crate::types::FormatVersion;
 use crate::types::ranges::Quoted;
 
 /// The state machine that moves ranges between replica sets, one slice at a time.
@@ -73,11 +72,10 @@ impl Mover {
         &mut self,
         layout: &Layout,
         is_silent: impl Fn(GroupId) -> bool,
-        version: FormatVersion,
         now: Instant,
     ) -> MoveStep {
         let Layout { sets, ranges, .. } = layout;
-        if let Some(note) = self.misfit.take().and_then(|misfit| misfit.cancellation(sets, version)) {
+        if let Some(note) = self.misfit.take().and_then(|misfit| misfit.cancellation(sets)) {
             // The planner may queue the same move again.
             self.not_before = Some(now + self.election);
             return MoveStep::Propose(note);
@@ -165,7 +163,7 @@ pub(crate) struct Misfit {
 
 impl Misfit {
     /// The note that cancels the slice's move, if that move is still first in the queue.
-    fn cancellation(self, sets: &Sets, version: FormatVersion) -> Option<SetNote> {
+    fn cancellation(self, sets: &Sets) -> Option<SetNote> {
         let Misfit { keys, group, shortage } = self;
         let job = sets.jobs.front().filter(|job| job.to == group && job.rest.start == keys.start)?;
         let (range, moved) = (Quoted(&job.keys.start), job.moved_keys);
@@ -173,11 +171,7 @@ impl Misfit {
             "the move of range {range} to group {group} was cancelled after {moved} keys: {shortage}"
         );
         tracing::warn!(%reason, "cancelling a move that does not fit");
-        Some(if version >= FormatVersion::V4 {
-            SetNote::Abandon(reason)
-        } else {
-            SetNote::Cancel { count: 1 }
-        })
+        Some(SetNote::Abandon(reason))
     }
 }
 
@@ -200,7 +194,7 @@ mod tests {
     #[test]
     fn slices_move_one_at_a_time_and_keep_the_pace() {
         let (mut mover, layout, now) = queued();
-        let step = mover.next_step(&layout, |_| false, FormatVersion::V4, now);
+        let step = mover.next_step(&layout, |_| false, now);
         assert!(matches!(step, MoveStep::FindBounds(_, 1)));
         assert_eq!(mover.next_slice_at(&layout.sets, now), None);
         mover.end_slice();
@@ -211,7 +205,7 @@ mod tests {
     #[test]
     fn a_silent_target_delays_a_move_and_a_full_one_cancels_it() {
         let (mut mover, layout, now) = queued();
-        let step = |mover: &mut Mover| mover.next_step(&layout, |group| group == 1, FormatVersion::V4, now);
+        let step = |mover: &mut Mover| mover.next_step(&layout, |group| group == 1, now);
         assert!(matches!(step(&mut mover), MoveStep::Wait));
         assert_eq!(mover.next_slice_at(&layout.sets, now), Some(now + SECOND / 4));
         mover.give_up(Misfit { keys: KeyRange::all(), group: 1, shortage: String::new() });

@@ -4,9 +4,9 @@
 //! | --- | --- |
 //! | `GET /keelson/join` | [`Status`] |
 //! | `POST /keelson/join` with a [`JoinRequest`] | [`Admitted`], or an error status with the reason as text |
-//! | `POST /keelson/join-set` with a `JoinRequest` that has a [`ListedSet`] | The same. Release 26b16b3, which would ignore the set, lacks this path |
+//! | `POST /keelson/join-set` with a `JoinRequest` that has a [`ListedSet`] | The same |
 //!
-//! Older members, and those without the flag, respond with 404. Unknown fields are ignored; an unknown state
+//! Members without the flag respond with 404. Unknown fields are ignored; an unknown state
 //! is an error.
 
 use std::sync::Arc;
@@ -20,11 +20,9 @@ use crate::serve::startup::polling::{Route, STATUS_TIMEOUT};
 use crate::tls::Tls;
 
 pub(super) const PATH: &str = "/keelson/join";
-const ROUTE: Route =
-    Route { path: PATH, if_missing: "it runs without --auto-join, or is an older version or an etcd" };
+const ROUTE: Route = Route { path: PATH, if_missing: "it runs without --auto-join, or is an etcd" };
 pub(super) const SET_PATH: &str = "/keelson/join-set";
-const SET_ROUTE: Route =
-    Route { path: SET_PATH, if_missing: "its version cannot admit members to replica sets; upgrade it" };
+const SET_ROUTE: Route = Route { path: SET_PATH, ..ROUTE };
 /// Most peer URLs of one member.
 pub(super) const URLS_MAX: usize = 64;
 /// Timeout for admitting a member. After it, the joining member retries.

@@ -18,12 +18,11 @@ use engine::disk::{Disk, File};
 use engine::log::{GroupId, Kind, Log, Record};
 use serde::{Deserialize, Serialize};
 
-use super::Failure;
 use crate::replica::Position;
 use crate::transfer::loader::append_records;
-use crate::types::codec;
+use crate::types::{Error, Result, codec};
 
-pub(super) const FILE: &str = "KEPT";
+pub(in crate::transfer) const FILE: &str = "KEPT";
 const HEAD_BYTES: usize = 8;
 
 type Chunk = (GroupId, u64, Vec<(u64, Bytes)>);
@@ -31,13 +30,13 @@ type Chunk = (GroupId, u64, Vec<(u64, Bytes)>);
 /// Describes the file of log entries that an earlier release saved from the old store. It is stored in
 /// `JOINING`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Kept {
+pub(in crate::transfer) struct Kept {
     /// For each group, the committed entry just before its first saved entry; zeros for a group that was
     /// created later.
     base: Position,
     /// The minimum term and raft index of the raft snapshot in the home group: at least `base`, and beyond
     /// the old store's last applied entry.
-    pub(super) reach: (u64, u64),
+    pub(in crate::transfer) reach: (u64, u64),
     /// Length of the file.
     bytes: u64,
 }
@@ -45,13 +44,13 @@ pub(super) struct Kept {
 impl Kept {
     /// Appends the saved entries that follow the raft snapshot to `log`, which ends at the snapshot's
     /// position `image`. Skips groups for which `has_ended` is true. Returns the number of entries appended.
-    pub(super) fn restore(
+    pub(in crate::transfer) fn restore(
         &self,
         disk: &dyn Disk,
         log: &Log,
         image: &Position,
         has_ended: impl Fn(GroupId) -> bool,
-    ) -> std::result::Result<u64, Failure> {
+    ) -> Result<u64> {
         if self.bytes == 0 {
             return Ok(0);
         }
@@ -88,7 +87,7 @@ impl Kept {
 }
 
 /// Reads the chunk at `offset` of a file of `bytes`, and advances `offset`.
-fn read_chunk(file: &dyn File, offset: &mut u64, bytes: u64) -> std::result::Result<Chunk, Failure> {
+fn read_chunk(file: &dyn File, offset: &mut u64, bytes: u64) -> Result<Chunk> {
     let mut read = |length: usize| {
         if *offset + length as u64 > bytes {
             return Err(corrupt("a chunk is longer than the file"));
@@ -104,11 +103,11 @@ fn read_chunk(file: &dyn File, offset: &mut u64, bytes: u64) -> std::result::Res
     is_intact.then(|| codec::decode(&body)).flatten().ok_or_else(|| corrupt("checksum mismatch"))
 }
 
-fn corrupt(reason: &str) -> Failure {
-    Failure::Missing(reason.to_owned())
+fn corrupt(reason: &str) -> Error {
+    Error::Storage(reason.to_owned())
 }
 
-fn unreadable(error: io::Error) -> Failure {
+fn unreadable(error: io::Error) -> Error {
     corrupt(&error.to_string())
 }
 
@@ -125,13 +124,12 @@ mod tests {
     const SAVED: [u8; 15] = [7, 0, 0, 0, 99, 125, 216, 133, 1, 2, 1, 3, 2, 97, 98];
 
     /// The bodies that are appended to an image that ends at `image`.
-    fn restore(file: &[u8], image: (u64, u64), has_ended: bool) -> Result<Vec<Bytes>, String> {
+    fn restore(file: &[u8], image: (u64, u64), has_ended: bool) -> Result<Vec<Bytes>> {
         let disk = MemoryDisk::new();
         let engine = Engine::open(Arc::new(MemoryDisk::new()), Options::default()).expect("opens").engine;
         disk.put_file(FILE, file.to_vec());
         let kept = Kept { base: [(1, (3, 1))].into(), reach: (1, 6), bytes: SAVED.len() as u64 };
-        kept.restore(&disk, engine.log(), &[(1, image)].into(), |_| has_ended)
-            .map_err(|it| it.to_string())?;
+        kept.restore(&disk, engine.log(), &[(1, image)].into(), |_| has_ended)?;
         Ok(engine.log().intact_entries(1, 3, 2..9).expect("read"))
     }
 

@@ -23,9 +23,9 @@ use crate::types::request::Member;
 use crate::types::{Error, Result};
 
 /// Tables, reused segments, and entries after the last flush.
-const LARGE: &[u8] = include_bytes!("../../../../simtest/compat/releases/c6e6d92/one-member.tar.gz");
+const LARGE: &[u8] = include_bytes!("../../../../../simtest/compat/releases/c6e6d92/one-member.tar.gz");
 /// One segment, whose log is complete, and one flush.
-const SMALL: &[u8] = include_bytes!("../../../../simtest/compat/releases/c6e6d92/small.tar.gz");
+const SMALL: &[u8] = include_bytes!("../../../../../simtest/compat/releases/c6e6d92/small.tar.gz");
 const SEGMENT: &str = "00000001.seg";
 
 type Files = BTreeMap<String, Vec<u8>>;

@@ -1,0 +1,62 @@
+//! The first start on a directory of an earlier release, which ends the rollback to a cluster version below 9.
+
+use super::record::Client;
+use super::{Fixture, flags};
+use crate::common::program::{Running, port};
+use crate::common::{page, until};
+
+#[tokio::test]
+async fn a_majority_serves_and_the_last_member_follows_later() {
+    for &release in &compat::RELEASES[1..] {
+        let name = if release == "1068678" { "three-members" } else { "three-groups" };
+        starts_without_m3(&Fixture::unpack(release, name), [1, 2]).await;
+    }
+}
+
+#[tokio::test]
+async fn so_do_two_sets() {
+    for release in &compat::RELEASES[2..] {
+        starts_without_m3(&Fixture::unpack(release, "two-sets"), [1, 2, 4, 5, 6]).await;
+    }
+}
+
+#[test]
+fn a_directory_is_marked_without_a_quorum_and_only_by_a_start() {
+    let fixture = Fixture::unpack("30f283f4", "three-groups");
+    let (before, start) = (fixture.files(&["m1"]), flags(1, ([127, 0, 0, 1], port()).into()));
+    for (words, succeeds) in [
+        ("check m1", true),
+        ("inspect m1", true),
+        ("backup --to=offline --from-data-dir=m1", true),
+        (&format!("{start} --max-cluster-version=8"), false),
+    ] {
+        let (succeeded, output) = fixture.run(words);
+        assert_eq!(succeeded, succeeds, "{words}: {output}");
+        assert!(fixture.files(&["m1"]) == before, "{words}");
+    }
+    let (process, lines) = Running::begin(&mut fixture.command(&start));
+    lines.find("failed to reach peer");
+    drop(process);
+    assert_eq!(fixture.inspect("m1")["identity"]["format_version"], 9);
+}
+
+async fn starts_without_m3<const N: usize>(fixture: &Fixture, majority: [usize; N]) {
+    let members = fixture.start_members(majority, "");
+    let is_at = async |version: u32| {
+        let shown = page(members[0].address, "GET", "/version").await.text;
+        shown.contains(&format!(r#""keelsoncluster":"{version}""#))
+    };
+    assert!(is_at(9).await, "a higher version needs all members");
+    // A member is ready once its own set is, but it reads from all sets.
+    Client::connect(members[0].address, false).await;
+    fixture.compare(&members[0], &[]).await.write().await;
+
+    let [last] = fixture.start_members([3], "");
+    let record = async |address| {
+        let mut lines = Client::connect(address, true).await.record().await;
+        lines.retain(|line| !line.starts_with("identity "));
+        lines
+    };
+    assert_eq!(record(last.address).await, record(members[0].address).await);
+    until(async || is_at(raft::FormatVersion::NEWEST.number()).await).await;
+}
