@@ -170,3 +170,4 @@ define try-install 'build cargo etcd root ip dpkg-deb' 'cargo install and a Debi
 arguments binary deb
 define try-crates 'build cargo' 'The packaged engine, outside the checkout' scripts/tests/try-install.sh crates
 define upgrade/roll "$member last-release" 'Rolling upgrade and rollback under load' env NEW="$SERVER" scripts/tests/upgrade/roll.sh
+define upgrade/stop-all "$member build cargo" 'An upgrade from an older release, with all members stopped' env -u OLD NEW="$SERVER" scripts/tests/upgrade/stop-all.sh

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What roll.sh adds for two replica sets: leases, a quota, a watch, a move during each roll, and a backup. Sourced by it.
+# What the upgrade tests add for two replica sets: leases, a quota, a watch, a move during each roll, and a backup. Sourced by members.sh.
 # Keys below h are in set 0, and those up to p in set 1. The rest moves back and forth.
 
 LEASE=7 MOVE_TARGET=1
