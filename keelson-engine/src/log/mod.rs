@@ -446,14 +446,6 @@ impl Log {
         self.state.lock().sealed()
     }
 
-    /// Bytes of the full segments that have entries of a group behind `index`.
-    #[must_use]
-    pub fn bytes_behind(&self, group: GroupId, index: u64) -> u64 {
-        let is_behind =
-            |segment: &SegmentInfo| segment.groups.iter().any(|(of, _, last)| *of == group && *last > index);
-        self.sealed().iter().filter(|segment| is_behind(segment)).map(|segment| segment.bytes).sum()
-    }
-
     /// Durable bytes of the log from the entry `index` on, with up to 64 KiB before it; 0 if there is no such entry.
     pub(crate) fn bytes_from(&self, group: GroupId, index: u64) -> u64 {
         let state = self.state.lock();
