@@ -1,90 +1,16 @@
 //! Tests of the sort and the staging, on a disk without a page cache.
 
-use std::io::{self, IoSlice};
+use std::io::IoSlice;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use proptest::prelude::*;
 
 use super::*;
+use crate::disk::observed::ObservedDisk;
 use crate::disk::{Disk, File, MemoryDisk};
 use crate::error::Error;
 use crate::log::Location;
 use crate::types::{FileId, Pointer};
-
-/// A memory disk whose page cache keeps nothing, and which counts its reads.
-#[derive(Debug, Clone, Default)]
-struct ColdDisk {
-    memory: MemoryDisk,
-    reads: Arc<AtomicU64>,
-}
-
-#[derive(Debug)]
-struct ColdFile(Arc<dyn File>, Arc<AtomicU64>);
-
-impl ColdDisk {
-    /// The number of reads since the last call.
-    fn take_reads(&self) -> u64 {
-        self.reads.swap(0, Ordering::Relaxed)
-    }
-}
-
-impl Disk for ColdDisk {
-    fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(ColdFile(self.memory.create(name)?, Arc::clone(&self.reads))))
-    }
-
-    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(ColdFile(self.memory.open(name)?, Arc::clone(&self.reads))))
-    }
-
-    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.memory.rename(from, to)
-    }
-
-    fn remove(&self, name: &str) -> io::Result<()> {
-        self.memory.remove(name)
-    }
-
-    fn list(&self) -> io::Result<Vec<String>> {
-        self.memory.list()
-    }
-
-    fn sync_dir(&self) -> io::Result<()> {
-        self.memory.sync_dir()
-    }
-
-    fn free_bytes(&self) -> io::Result<u64> {
-        self.memory.free_bytes()
-    }
-}
-
-impl File for ColdFile {
-    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
-        self.1.fetch_add(1, Ordering::Relaxed);
-        self.0.read_at(offset, buf)
-    }
-
-    fn read_cached_at(&self, _: u64, _: &mut [u8]) -> io::Result<bool> {
-        Ok(false)
-    }
-
-    fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
-        self.0.write_at(offset, parts)
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        self.0.sync()
-    }
-
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
-    }
-}
 
 fn scratch(disk: &(impl Disk + Clone), memory_bytes: usize) -> Scratch {
     let (disk, name) = (Arc::new(disk.clone()), "00000001.sort".to_owned());
@@ -170,8 +96,12 @@ fn pointer(number: u32) -> Pointer {
 }
 
 /// Stages the values in `order` with temporary files on `temporary`. Returns the source's disk too.
-fn staged(order: &[u32], temporary: &ColdDisk, corrupt: Option<u32>) -> (ColdDisk, OneFile, Windows<usize>) {
-    let disk = ColdDisk::default();
+fn staged(
+    order: &[u32],
+    temporary: &ObservedDisk,
+    corrupt: Option<u32>,
+) -> (ObservedDisk, OneFile, Windows<usize>) {
+    let disk = ObservedDisk::cold();
     let file = OneFile(disk.create("values").unwrap());
     for number in 0..VALUES {
         let bytes = value(if corrupt == Some(number) { VALUES } else { number });
@@ -209,11 +139,11 @@ fn a_file_is_read_once_and_staged_only_if_that_pays() {
         (Vec::from_iter(0..VALUES), 1 << 30, 30, false, "every window needs its own part"),
         (scattered(), 12 << 20, 200, false, "half of the free space is too little"),
     ] {
-        let temporary = ColdDisk::default();
+        let temporary = ObservedDisk::cold();
         temporary.memory.set_room(room_bytes);
         let (disk, file, mut windows) = staged(&order, &temporary, None);
         assert_eq!(lacking(&order, &file, &mut windows), [0; 0], "{why}");
-        let (source_reads, staged_reads) = (disk.take_reads(), temporary.take_reads());
+        let (source_reads, staged_reads) = (disk.take_reads().calls, temporary.take_reads().calls);
         assert!(source_reads <= source_reads_max, "{why}: {source_reads} reads");
         assert_eq!(staged_reads > 0, is_staged, "{why}");
         assert!(staged_reads <= 80, "{why}: {staged_reads} reads");
@@ -224,14 +154,14 @@ fn a_file_is_read_once_and_staged_only_if_that_pays() {
 #[test]
 fn a_corrupt_value_is_left_to_the_job() {
     for order in [scattered(), Vec::from_iter(0..VALUES)] {
-        let (_, file, mut windows) = staged(&order, &ColdDisk::default(), Some(7));
+        let (_, file, mut windows) = staged(&order, &ObservedDisk::cold(), Some(7));
         assert_eq!(lacking(&order, &file, &mut windows), [7]);
     }
 }
 
 #[test]
 fn staged_values_are_dropped_when_the_disk_fills() {
-    let (order, temporary) = (scattered(), ColdDisk::default());
+    let (order, temporary) = (scattered(), ObservedDisk::cold());
     let (_, file, mut windows) = staged(&order, &temporary, None);
     assert_eq!(lacking(&order[..10], &file, &mut windows), [0; 0]);
     temporary.memory.set_free_bytes(Some(50));

@@ -7,7 +7,6 @@ mod closing;
 mod commits;
 mod compression;
 mod costs;
-mod counting;
 mod damage;
 mod deletions;
 mod directories;

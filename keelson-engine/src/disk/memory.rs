@@ -181,6 +181,12 @@ impl MemoryDisk {
         shared.durable_names.insert(name.to_owned(), node);
     }
 
+    /// Every file's name and bytes.
+    #[cfg(test)]
+    pub(crate) fn contents(&self) -> BTreeMap<String, Vec<u8>> {
+        self.list().unwrap().into_iter().map(|name| (name.clone(), self.file_bytes(&name).unwrap())).collect()
+    }
+
     /// The directory that [`Disk::make_directory`] made at `path`.
     #[must_use]
     pub fn directory(&self, path: &Path) -> Option<MemoryDisk> {

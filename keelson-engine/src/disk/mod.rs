@@ -22,6 +22,8 @@ mod dir;
 mod memory;
 mod name;
 pub(crate) mod near;
+#[cfg(test)]
+pub(crate) mod observed;
 pub(crate) mod os;
 pub(crate) mod permissions;
 mod shadow;

@@ -165,54 +165,30 @@ impl Engine {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{self, IoSlice};
+
     use std::sync::Arc;
-    use std::sync::atomic::AtomicU64;
 
     use super::*;
-    use crate::disk::MemoryDisk;
+    use crate::disk::observed::ObservedDisk;
+    use crate::disk::{Disk as _, MemoryDisk};
     use crate::engine::Options;
-
-    /// A file that is never in the page cache, and counts the bytes that are read.
-    #[derive(Debug, Default)]
-    struct Cold(AtomicU64);
-
-    impl File for Cold {
-        fn read_at(&self, _: u64, buf: &mut [u8]) -> io::Result<()> {
-            self.0.fetch_add(buf.len() as u64, Ordering::Relaxed);
-            buf.fill(7);
-            Ok(())
-        }
-        fn read_cached_at(&self, _: u64, _: &mut [u8]) -> io::Result<bool> {
-            Ok(false)
-        }
-        fn write_at(&self, _: u64, _: &[IoSlice<'_>]) -> io::Result<()> {
-            unreachable!()
-        }
-        fn sync(&self) -> io::Result<()> {
-            unreachable!()
-        }
-        fn len(&self) -> io::Result<u64> {
-            unreachable!()
-        }
-        fn set_len(&self, _: u64) -> io::Result<()> {
-            unreachable!()
-        }
-    }
 
     #[test]
     fn cold_short_values_load_their_extents_within_a_budget() {
         let options = Options { block_cache_bytes: 2 * EXTENT_BYTES / WARMED_CACHES, ..Options::default() };
         let engine = Engine::open(Arc::new(MemoryDisk::new()), options).unwrap().engine;
+        let disk = ObservedDisk::cold();
+        disk.memory.put_file("file", vec![7; 2 * EXTENT_BYTES as usize]);
+        let file = disk.open("file").unwrap();
         for (offset, len, extra, why) in [
             (10, 5000, 0, "a long value"),
             (10, 100, EXTENT_BYTES, "a short value"),
             (EXTENT_BYTES + 10, 100, 500, "the synced part ends early"),
             (10, 100, 0, "the budget is used up"),
         ] {
-            let (file, mut value) = (Cold::default(), vec![0; len]);
-            engine.read_warming(&file, EXTENT_BYTES + 500, offset, &mut value).unwrap();
-            assert_eq!((file.0.into_inner(), value), (len as u64 + extra, vec![7; len]), "{why}");
+            let mut value = vec![0; len];
+            engine.read_warming(&*file, EXTENT_BYTES + 500, offset, &mut value).unwrap();
+            assert_eq!((disk.take_reads().bytes, value), (len as u64 + extra, vec![7; len]), "{why}");
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Checkpoints share files with their store, and both can then change independently.
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::{open, open_on, settle, small};
 use crate::db::{Db, DbOptions};
 use crate::disk::cut::CutDisk;
-use crate::disk::{Disk, File, MemoryDisk, sharing};
+use crate::disk::observed::ObservedDisk;
+use crate::disk::{Disk, MemoryDisk, sharing};
 use crate::engine::Work;
 use crate::error::Error;
 
@@ -149,41 +149,10 @@ fn on_real_files_a_checkpoint_is_links_and_opens_beside_the_store() {
     assert_eq!(db.revision(), 700);
 }
 
-/// A disk without hard links.
-#[derive(Debug)]
-struct NoLinks(MemoryDisk);
-
-impl Disk for NoLinks {
-    fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        self.0.create(name)
-    }
-    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        self.0.open(name)
-    }
-    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.0.rename(from, to)
-    }
-    fn remove(&self, name: &str) -> io::Result<()> {
-        self.0.remove(name)
-    }
-    fn list(&self) -> io::Result<Vec<String>> {
-        self.0.list()
-    }
-    fn sync_dir(&self) -> io::Result<()> {
-        self.0.sync_dir()
-    }
-    fn free_bytes(&self) -> io::Result<u64> {
-        self.0.free_bytes()
-    }
-    fn make_directory(&self, path: &Path) -> io::Result<Arc<dyn Disk>> {
-        self.0.make_directory(path)
-    }
-}
-
 #[test]
 fn without_hard_links_no_file_is_lost_to_reclamation_or_reuse() {
     let disk = MemoryDisk::new();
-    let db = open_on(Arc::new(NoLinks(disk.clone())));
+    let db = open_on(Arc::new(ObservedDisk::over(&disk)));
     write(&db, 300);
     db.checkpoint("/copied").unwrap();
     let held = db.sequencer().engine.hold_checkpoint(Path::new("/held")).unwrap();

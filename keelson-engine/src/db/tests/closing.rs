@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::counting::counted;
 use crate::db::{Db, DbOptions};
+use crate::disk::observed::ObservedDisk;
 use crate::disk::{Disk, MemoryDisk};
 
 /// The default options, with memtables and segments of a sixteenth.
@@ -30,8 +30,8 @@ fn run(disk: &MemoryDisk, rows: std::ops::Range<u32>) {
 fn a_closed_store_opens_without_replay_and_keeps_its_history() {
     let memory = MemoryDisk::new();
     run(&memory, 0..36_000);
-    let ((disk, counter), mut db) = (counted(&memory), None);
-    let reads = counter.during(|| db = Some(Db::open_on(disk, scaled()).unwrap()));
+    let (disk, mut db) = (ObservedDisk::over(&memory), None);
+    let reads = disk.reads_during(|| db = Some(Db::open_on(Arc::new(disk.clone()), scaled()).unwrap()));
     let db = db.unwrap();
     assert_eq!((db.stats().memtable_bytes, db.compacted()), (0, 0));
     // Besides footers and indexes, it reads the newest segment's file of 1 MiB twice: for its frames, and for

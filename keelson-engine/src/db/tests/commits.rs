@@ -1,14 +1,14 @@
 //! Commits: durable when they return, shared syncs, exact restarts.
 
-use std::io::{self, IoSlice};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{open, open_on, settle, small};
 use crate::db::{Db, DbOptions};
+use crate::disk::MemoryDisk;
 use crate::disk::cut::CutDisk;
-use crate::disk::{Disk, File, MemoryDisk};
+use crate::disk::observed::ObservedDisk;
 use crate::engine::Engine;
 use crate::error::Error;
 
@@ -81,64 +81,13 @@ fn every_image_of_a_power_cut_has_what_was_acknowledged_and_no_gap() {
     assert!(images > 200 && ahead > 50 && flushed > 10, "{images} images, {ahead} ahead, {flushed} flushes");
 }
 
-/// A disk that delays and counts its syncs.
-#[derive(Debug)]
-struct SlowDisk(MemoryDisk, Arc<AtomicU64>);
-
-#[derive(Debug)]
-struct SlowFile(Arc<dyn File>, Arc<AtomicU64>);
-
-impl Disk for SlowDisk {
-    fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(SlowFile(self.0.create(name)?, Arc::clone(&self.1))))
-    }
-    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(SlowFile(self.0.open(name)?, Arc::clone(&self.1))))
-    }
-    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.0.rename(from, to)
-    }
-    fn remove(&self, name: &str) -> io::Result<()> {
-        self.0.remove(name)
-    }
-    fn list(&self) -> io::Result<Vec<String>> {
-        self.0.list()
-    }
-    fn sync_dir(&self) -> io::Result<()> {
-        self.0.sync_dir()
-    }
-    fn free_bytes(&self) -> io::Result<u64> {
-        self.0.free_bytes()
-    }
-}
-
-impl File for SlowFile {
-    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
-        self.0.read_at(offset, buf)
-    }
-    fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
-        self.0.write_at(offset, parts)
-    }
-    fn sync(&self) -> io::Result<()> {
-        std::thread::sleep(Duration::from_millis(5));
-        self.1.fetch_add(1, Ordering::Relaxed);
-        self.0.sync()
-    }
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
-    }
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
-    }
-}
-
 #[test]
 fn many_writers_share_syncs_with_and_without_threads() {
     const WRITERS: u64 = 16;
     const PUTS: u64 = 20;
     for threads in [false, true] {
-        let syncs = Arc::new(AtomicU64::new(0));
-        let disk = SlowDisk(MemoryDisk::new(), Arc::clone(&syncs));
+        let disk = ObservedDisk { sync_delay: Duration::from_millis(5), ..ObservedDisk::default() };
+        let syncs = Arc::clone(&disk.syncs);
         let db = Db::open_on(Arc::new(disk), DbOptions { threads, ..DbOptions::default() }).unwrap();
         let before = syncs.load(Ordering::Relaxed);
         std::thread::scope(|scope| {

@@ -1,9 +1,9 @@
 //! The file reads that repeated gets and scans make, counted by the disk.
 
-use super::counting::counted;
 use super::settle;
 use crate::db::{Db, DbOptions};
-use crate::disk::MemoryDisk;
+use crate::disk::observed::ObservedDisk;
+use std::sync::Arc;
 
 const KEYS: u32 = 8000;
 
@@ -16,14 +16,14 @@ fn value(key: u32) -> Vec<u8> {
 fn store() -> (Db, impl Fn(&dyn Fn()) -> u64) {
     let mut options = DbOptions { threads: false, ..DbOptions::default() };
     (options.engine.block_cache_bytes, options.engine.log.tail_bytes) = (1 << 20, 0);
-    let (disk, reads) = counted(&MemoryDisk::new());
-    let db = Db::open_on(disk, options).unwrap();
+    let disk = ObservedDisk::default();
+    let db = Db::open_on(Arc::new(disk.clone()), options).unwrap();
     let mut transaction = db.begin();
     (0..KEYS).for_each(|key| transaction.put(key.to_be_bytes(), value(key)));
     transaction.commit().unwrap();
     db.sequencer().engine.request_flush();
     settle(&db);
-    (db, move |work: &dyn Fn()| reads.during(work).calls)
+    (db, move |work: &dyn Fn()| disk.reads_during(work).calls)
 }
 
 #[test]

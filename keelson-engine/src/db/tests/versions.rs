@@ -1,10 +1,11 @@
 //! The history of one key. The randomized tests are in `histories`.
 
-use super::counting::counted;
 use super::{open, settle};
 use crate::db::{Db, DbOptions, KeyVersion};
 use crate::disk::MemoryDisk;
+use crate::disk::observed::ObservedDisk;
 use crate::error::Result;
+use std::sync::Arc;
 
 fn revisions(history: impl Iterator<Item = Result<KeyVersion>>) -> Vec<i64> {
     history.map(|version| version.unwrap().revision).collect()
@@ -13,7 +14,7 @@ fn revisions(history: impl Iterator<Item = Result<KeyVersion>>) -> Vec<i64> {
 #[test]
 fn listing_nine_versions_reads_little_more_than_their_values() {
     let (memory, options) = (MemoryDisk::new(), DbOptions { threads: false, ..DbOptions::default() });
-    let db = Db::open_on(counted(&memory).0, options.clone()).unwrap();
+    let db = Db::open_on(Arc::new(ObservedDisk::over(&memory)), options.clone()).unwrap();
     for revision in 1..=90u8 {
         let mut transaction = db.begin();
         (0..100).for_each(|key| transaction.put([key, revision], [revision; 1000]));
@@ -24,9 +25,9 @@ fn listing_nine_versions_reads_little_more_than_their_values() {
     }
     db.close().unwrap();
     for is_forward in [true, false] {
-        let (disk, counter) = counted(&memory);
-        let db = Db::open_on(disk, options.clone()).unwrap();
-        let reads = counter.during(|| {
+        let disk = ObservedDisk::over(&memory);
+        let db = Db::open_on(Arc::new(disk.clone()), options.clone()).unwrap();
+        let reads = disk.reads_during(|| {
             let mut history = db.history("2");
             for at in 1..=9 {
                 let (got, at) =

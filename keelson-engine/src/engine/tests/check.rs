@@ -14,10 +14,6 @@ fn checked(disk: &MemoryDisk) -> Report {
     check(&disk, &mut |_| {}).unwrap()
 }
 
-fn everything(disk: &MemoryDisk) -> Vec<(String, Option<Vec<u8>>)> {
-    disk.list().unwrap().into_iter().map(|name| (name.clone(), disk.file_bytes(&name))).collect()
-}
-
 /// A store with merged and unmerged tables, sealed and open segments, compacted versions, and unflushed log
 /// entries.
 fn filled() -> World {
@@ -44,7 +40,7 @@ fn filled() -> World {
 #[test]
 fn a_whole_store_is_told_to_be_whole_and_counted() {
     let world = filled();
-    let before = everything(&world.disk);
+    let before = world.disk.contents();
     let mut stages = Vec::new();
     let disk: Arc<dyn Disk> = Arc::new(world.disk.clone());
     let report = check(&disk, &mut |progress| {
@@ -53,7 +49,7 @@ fn a_whole_store_is_told_to_be_whole_and_counted() {
     })
     .unwrap();
     assert_eq!(report.damages, [], "{report:?}");
-    assert!(everything(&world.disk) == before, "nothing is changed");
+    assert!(world.disk.contents() == before, "nothing is changed");
     stages.dedup();
     assert_eq!(stages, ["log", "tables", "versions"]);
     let stats = world.engine.stats();
@@ -64,7 +60,7 @@ fn a_whole_store_is_told_to_be_whole_and_counted() {
     assert_eq!(report.compacted, world.model.compacted);
 
     let inventory = inspect(&disk).unwrap();
-    assert!(everything(&world.disk) == before, "nothing is changed");
+    assert!(world.disk.contents() == before, "nothing is changed");
     assert!(inventory.damages.is_empty() && inventory.others.is_empty(), "{inventory:?}");
     assert_eq!(inventory.tables.iter().map(|table| table.versions).sum::<u64>(), report.versions);
     assert_eq!(inventory.applied.revision, report.revision);
@@ -82,9 +78,9 @@ fn a_flipped_bit_anywhere_is_told_with_its_file_or_does_no_harm() {
             let offset = if number < 10 { number * 7 } else { number * 7919 * 31 } % len;
             let disk = world.disk.crash(0);
             disk.flip_bit(&name, offset, (number % 8) as u8);
-            let before = everything(&disk);
+            let before = disk.contents();
             let report = checked(&disk);
-            assert!(everything(&disk) == before, "nothing is changed");
+            assert!(disk.contents() == before, "nothing is changed");
             if !report.damages.is_empty() {
                 told += 1;
                 assert!(

@@ -13,10 +13,6 @@ use crate::table::KeyRange;
 
 type Files = BTreeMap<String, Vec<u8>>;
 
-fn files(disk: &MemoryDisk) -> Files {
-    disk.list().unwrap().into_iter().map(|name| (name.clone(), disk.file_bytes(&name).unwrap())).collect()
-}
-
 /// Gives each name a new file, as `rsync` does.
 fn replace(disk: &MemoryDisk, files: &Files) {
     for (name, bytes) in files {
@@ -44,17 +40,17 @@ fn write_and_flush(world: &mut World, value_len: usize) {
 fn copied() -> (World, Files) {
     let mut world = World::new();
     write_and_flush(&mut world, 100);
-    let old = files(&world.disk);
+    let old = world.disk.contents();
     (world, old)
 }
 
 /// Opens the store, and returns the file that is reported as corrupt, if any. Checks that a failed open
 /// changes nothing, and that the offline check agrees with it.
 fn rejected(disk: &MemoryDisk) -> Option<String> {
-    let (before, seam): (_, Arc<dyn Disk>) = (files(disk), Arc::new(disk.clone()));
+    let (before, seam): (_, Arc<dyn Disk>) = (disk.contents(), Arc::new(disk.clone()));
     let error = Engine::open(Arc::clone(&seam), options()).err()?;
     let Error::Corrupt { file, .. } = error else { panic!("{error}") };
-    assert!(files(disk) == before, "the start that rejected {file} changed the directory");
+    assert!(disk.contents() == before, "the start that rejected {file} changed the directory");
     let damages = crate::check::check(&seam, &mut |_| {}).unwrap().damages;
     assert!(damages.iter().any(|damage| damage.file == file), "{file} is not in {damages:?}");
     Some(file)
@@ -74,7 +70,7 @@ fn every_mixture_is_rejected_or_recovered_with_all_writes() {
             world.purge();
             write_and_flush(&mut world, value_len);
         }
-        let new = files(&world.disk);
+        let new = world.disk.contents();
         old.retain(|name, bytes| new.get(name) != Some(bytes));
         for subset in 0..1u32 << old.len() {
             let disk = MemoryDisk::new();

@@ -8,10 +8,6 @@ use crate::engine::{Engine, Work};
 use crate::error::Error;
 use crate::table::KeyRange;
 
-fn everything(disk: &MemoryDisk) -> Vec<(String, Option<Vec<u8>>)> {
-    disk.list().unwrap().into_iter().map(|name| (name.clone(), disk.file_bytes(&name))).collect()
-}
-
 fn filled() -> World {
     let mut world = World::new();
     for round in 0..6u16 {
@@ -37,10 +33,10 @@ fn foreign_directories_are_refused_and_left_alone() {
         for name in names {
             disk.put_file(name, b"x".to_vec());
         }
-        let before = everything(&disk);
+        let before = disk.contents();
         let error = Engine::open(Arc::new(disk.clone()), options()).unwrap_err();
         assert!(error.to_string().contains(want), "{why}: {error}");
-        assert_eq!(everything(&disk), before, "{why}");
+        assert_eq!(disk.contents(), before, "{why}");
     }
 }
 
@@ -94,7 +90,7 @@ fn rot_in_manifest_or_table_is_named_and_nothing_is_changed() {
         for offset in (0..len).step_by(1 + len as usize / 60) {
             let disk = world.disk.crash(0);
             disk.flip_bit(name, offset, 3);
-            let before = everything(&disk);
+            let before = disk.contents();
             let found = Engine::open(Arc::new(disk.clone()), options()).and_then(|opened| {
                 // Blocks are looked at when they are read.
                 opened.engine.verify_tables()?;
@@ -110,7 +106,7 @@ fn rot_in_manifest_or_table_is_named_and_nothing_is_changed() {
             if name.ends_with(".tab") {
                 continue;
             }
-            assert_eq!(everything(&disk), before, "byte {offset} of {name}");
+            assert_eq!(disk.contents(), before, "byte {offset} of {name}");
         }
     }
 }

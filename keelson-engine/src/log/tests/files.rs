@@ -1,20 +1,13 @@
 //! Files: their number, their size, reuse, real ones, and a disk that is slow, full or failing.
 
-use super::{commit_all, entry, open, options};
-use crate::disk::{DirDisk, Disk, File, MemoryDisk};
+use super::{append_and_commit, commit_all, entry, open, options};
+use crate::disk::observed::ObservedDisk;
+use crate::disk::{DirDisk, Disk, MemoryDisk};
 use crate::error::{Error, Result};
 use crate::log::{Kind, Log, LogOptions, Record};
 use bytes::Bytes;
-use std::io::{self, IoSlice};
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
-
-fn append_and_commit(log: &Log, from: u64, count: u64, len: usize) {
-    for index in from..from + count {
-        log.append([entry(0, 1, index, vec![index as u8; len])]).unwrap();
-        commit_all(log);
-    }
-}
+use std::sync::Arc;
+use std::sync::mpsc::channel;
 
 fn segment_files(disk: &MemoryDisk) -> usize {
     disk.list().unwrap().iter().filter(|name| name.ends_with(".seg")).count()
@@ -300,73 +293,12 @@ fn a_segment_of_another_format_version_is_refused_by_name() {
     assert!(matches!(&error, Error::Refused(text) if text.contains("00000003.seg")), "{error}");
 }
 
-/// A disk whose syncs wait for permission.
-#[derive(Debug)]
-struct SlowDisk {
-    disk: MemoryDisk,
-    gate: Arc<Gate>,
-}
-
-#[derive(Debug)]
-struct Gate {
-    entered: Sender<()>,
-    leave: Mutex<Receiver<()>>,
-}
-
-#[derive(Debug)]
-struct SlowFile(Arc<dyn File>, Arc<Gate>);
-
-impl Disk for SlowDisk {
-    fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(SlowFile(self.disk.create(name)?, self.gate.clone())))
-    }
-    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        self.disk.open(name)
-    }
-    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.disk.rename(from, to)
-    }
-    fn remove(&self, name: &str) -> io::Result<()> {
-        self.disk.remove(name)
-    }
-    fn list(&self) -> io::Result<Vec<String>> {
-        self.disk.list()
-    }
-    fn sync_dir(&self) -> io::Result<()> {
-        self.disk.sync_dir()
-    }
-    fn free_bytes(&self) -> io::Result<u64> {
-        self.disk.free_bytes()
-    }
-}
-
-impl File for SlowFile {
-    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
-        self.0.read_at(offset, buf)
-    }
-    fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
-        self.0.write_at(offset, parts)
-    }
-    fn sync(&self) -> io::Result<()> {
-        self.1.entered.send(()).map_err(io::Error::other)?;
-        self.1.leave.lock().unwrap().recv().map_err(io::Error::other)?;
-        self.0.sync()
-    }
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
-    }
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
-    }
-}
-
 #[test]
 fn appending_and_reading_go_on_while_a_frame_is_synced() {
     let (entered, wait_entered) = channel();
     let (allow, leave) = channel();
-    let gate = Arc::new(Gate { entered, leave: Mutex::new(leave) });
-    let disk = SlowDisk { disk: MemoryDisk::new(), gate };
-    Log::create(&disk.disk).unwrap();
+    let disk = ObservedDisk { gate: Some((entered, Arc::new(leave.into()))), ..ObservedDisk::default() };
+    Log::create(&disk.memory).unwrap();
     let log = Log::open(Arc::new(disk), options(1), None).unwrap();
     let first = log.append([entry(0, 1, 1, vec![1; 2000])]).unwrap();
     std::thread::scope(|scope| {

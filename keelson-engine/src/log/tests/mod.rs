@@ -41,3 +41,10 @@ fn open(disk: &MemoryDisk, seed: u64, checkpoint: Option<&LogCheckpoint>) -> Res
 fn commit_all(log: &Log) {
     while log.commit_step().unwrap().is_some() {}
 }
+
+fn append_and_commit(log: &Log, from: u64, count: u64, len: usize) {
+    for index in from..from + count {
+        log.append([entry(0, 1, index, vec![index as u8; len])]).unwrap();
+        commit_all(log);
+    }
+}

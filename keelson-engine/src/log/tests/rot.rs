@@ -55,12 +55,12 @@ proptest! {
         prop_assume!(!names.is_empty());
         let name = &names[file % names.len()];
         world.disk.flip_bit(name, offset, bit);
-        let before = files(&world.disk);
+        let before = world.disk.contents();
         let model = Model::of(&world.records);
         match reopen(&world) {
             Err(Error::Corrupt { file, .. }) => {
                 prop_assert_eq!(&file, name);
-                prop_assert!(files(&world.disk) == before, "a refused log is left as it is");
+                prop_assert!(world.disk.contents() == before, "a refused log is left as it is");
             }
             Err(error) => return Err(TestCaseError::fail(format!("not a report of damage: {error}"))),
             Ok(log) => {
@@ -129,10 +129,6 @@ proptest! {
             }
         }
     }
-}
-
-fn files(disk: &MemoryDisk) -> Vec<Vec<u8>> {
-    disk.list().unwrap().iter().map(|name| disk.file_bytes(name).unwrap()).collect()
 }
 
 #[test]

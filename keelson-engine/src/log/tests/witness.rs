@@ -1,22 +1,11 @@
 //! Detection of a log that lost its tail while it was closed.
 
-use super::{commit_all, entry, open};
+use super::{append_and_commit, commit_all, entry, open};
 use crate::disk::{Disk, MemoryDisk};
 use crate::error::Error;
 use crate::log::witness::{Facts, KnownFile, LOG_END, Newest};
 use crate::log::{Log, LogCheckpoint};
 use proptest::prelude::*;
-
-fn append(log: &Log, from: u64, count: u64) {
-    for index in from..from + count {
-        log.append([entry(0, 1, index, vec![index as u8; 1000])]).unwrap();
-        commit_all(log);
-    }
-}
-
-fn everything(disk: &MemoryDisk) -> Vec<(String, Vec<u8>)> {
-    disk.list().unwrap().into_iter().map(|name| (name.clone(), disk.file_bytes(&name).unwrap())).collect()
-}
 
 /// How the process that wrote the log stopped.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -50,9 +39,9 @@ fn zero_from(disk: &MemoryDisk, name: &str, from: usize) {
 fn stopped(stop: Stop, checkpoint: bool) -> (MemoryDisk, Option<LogCheckpoint>) {
     let disk = MemoryDisk::new();
     let log = open(&disk, 1, None).unwrap();
-    append(&log, 1, 12);
+    append_and_commit(&log, 1, 12, 1000);
     let checkpoint = checkpoint.then(|| log.checkpoint());
-    append(&log, 13, 2);
+    append_and_commit(&log, 13, 2, 1000);
     match stop {
         Stop::Clean => log.note_end().unwrap(),
         Stop::Killed => log.note_step().unwrap(),
@@ -82,14 +71,14 @@ fn what_is_missing_at_the_end_is_named_and_nothing_is_changed() {
             ] {
                 let (disk, checkpoint) = stopped(stop, with_checkpoint);
                 damage(&disk, name, cut_to);
-                let before = everything(&disk);
+                let before = disk.contents();
                 let case = format!("{name} cut to {cut_to:?} after {stop:?}: {why}");
                 match Log::open(std::sync::Arc::new(disk.clone()), super::options(2), checkpoint.as_ref()) {
                     Err(Error::Corrupt { file, .. }) => {
                         // Without a checkpoint, only the second segment may show that the first is missing.
                         let told_by_second = name == "00000001.seg" && !with_checkpoint && file == newest;
                         assert!(file == name || told_by_second, "{file}: {case}");
-                        assert_eq!(everything(&disk), before, "{case}");
+                        assert_eq!(disk.contents(), before, "{case}");
                     }
                     Err(error) => panic!("{case}: {error}"),
                     Ok(log) => {
@@ -133,7 +122,7 @@ fn a_zeroed_end_is_damage_once_its_frames_were_noted() {
 fn a_file_planned_for_the_next_segment_must_be_there() {
     let disk = MemoryDisk::new();
     let log = open(&disk, 1, None).unwrap();
-    append(&log, 1, 10);
+    append_and_commit(&log, 1, 10, 1000);
     while log.prepare_step(4 << 10).unwrap() {}
     drop(log);
     for cut_to in [None, Some(0), Some(16_000)] {
@@ -148,11 +137,11 @@ fn a_file_planned_for_the_next_segment_must_be_there() {
 fn a_long_file_is_removed_only_when_no_record_names_it() {
     let disk = MemoryDisk::new();
     let log = open(&disk, 1, None).unwrap();
-    append(&log, 1, 1);
+    append_and_commit(&log, 1, 1, 1000);
     log.append([entry(0, 1, 2, vec![2; 50_000])]).unwrap();
     commit_all(&log);
     log.note_end().unwrap();
-    append(&log, 3, 1);
+    append_and_commit(&log, 3, 1, 1000);
     log.release(&[1, 2]).unwrap();
     let checkpoint = {
         let mut checkpoint = log.checkpoint();
