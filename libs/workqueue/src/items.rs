@@ -30,17 +30,9 @@ pub(crate) struct Items<T> {
     delayed: BTreeMap<T, Instant>,
     /// The items of `delayed`, ordered by due time.
     timetable: BTreeSet<(Instant, T)>,
-    intake: Intake,
+    is_shutting_down: bool,
     /// Accumulated metrics. `metrics` adds the queue depth and in-progress durations.
     counted: Metrics,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Intake {
-    Open,
-    /// Closed, and a caller waits until all items are done.
-    Draining,
-    Closed,
 }
 
 /// The result of a worker's request for an item.
@@ -61,7 +53,7 @@ impl<T: Clone + Ord> Items<T> {
             processing: BTreeMap::new(),
             delayed: BTreeMap::new(),
             timetable: BTreeSet::new(),
-            intake: Intake::Open,
+            is_shutting_down: false,
             counted: Metrics::default(),
         }
     }
@@ -73,7 +65,7 @@ impl<T: Clone + Ord> Items<T> {
 
     pub(crate) fn add_after(&mut self, item: T, delay: Duration, now: Instant) {
         self.add_due(now);
-        if self.is_shutting_down() {
+        if self.is_shutting_down {
             return;
         }
         self.counted.retries += 1;
@@ -95,10 +87,8 @@ impl<T: Clone + Ord> Items<T> {
     pub(crate) fn next(&mut self, now: Instant) -> Next<T> {
         self.add_due(now);
         let Some(item) = self.queue.pop_front() else {
-            return match self.intake {
-                Intake::Open => Next::Wait(self.timetable.first().map(|(at, _)| *at)),
-                Intake::Draining | Intake::Closed => Next::End,
-            };
+            let due = self.timetable.first().map(|(at, _)| *at);
+            return if self.is_shutting_down { Next::End } else { Next::Wait(due) };
         };
         let since = self.dirty.remove(&item).expect("what is queued is dirty");
         self.counted.queue_duration.observe(now - since);
@@ -118,20 +108,11 @@ impl<T: Clone + Ord> Items<T> {
         }
     }
 
-    pub(crate) fn shut_down(&mut self, drain: bool, now: Instant) {
+    pub(crate) fn shut_down(&mut self, now: Instant) {
         self.add_due(now);
-        self.intake = if drain { Intake::Draining } else { Intake::Closed };
+        self.is_shutting_down = true;
         self.delayed.clear();
         self.timetable.clear();
-    }
-
-    pub(crate) fn is_shutting_down(&self) -> bool {
-        self.intake != Intake::Open
-    }
-
-    /// Whether a shutdown with drain must keep waiting.
-    pub(crate) fn is_draining(&self) -> bool {
-        self.intake == Intake::Draining && !(self.queue.is_empty() && self.processing.is_empty())
     }
 
     pub(crate) fn len(&mut self, now: Instant) -> usize {
@@ -160,7 +141,7 @@ impl<T: Clone + Ord> Items<T> {
     }
 
     fn mark(&mut self, item: T, now: Instant) {
-        if self.is_shutting_down() || self.dirty.contains_key(&item) {
+        if self.is_shutting_down || self.dirty.contains_key(&item) {
             return;
         }
         self.counted.adds += 1;

@@ -22,8 +22,7 @@
 //! ```
 //!
 //! Method names, semantics and [metrics](Metrics) follow client-go's `workqueue`, which Kubernetes'
-//! controllers use. One thing differs: [`Queue::shut_down_with_drain`] also waits for keys that no worker has
-//! taken yet, as client-go documents, although its code waits only for those being worked on.
+//! controllers use.
 //!
 //! The crate knows nothing of what the keys name. It starts no task, and time is tokio's.
 //!
@@ -136,30 +135,8 @@ impl<T: Clone + Ord> Queue<T> {
     }
 
     /// Stops accepting items. Queued items are still handed out, and delayed ones are dropped.
-    ///
-    /// Also ends the wait of [`Self::shut_down_with_drain`].
     pub fn shut_down(&self) {
-        self.change(|items, now| items.shut_down(false, now));
-    }
-
-    /// [Shuts down](Self::shut_down), and waits until workers are done with everything.
-    ///
-    /// It waits forever if a worker does not call [`Self::done`], or no worker calls [`Self::get`].
-    /// [`Self::shut_down`] ends the wait.
-    pub async fn shut_down_with_drain(&self) {
-        self.change(|items, now| items.shut_down(true, now));
-        loop {
-            let changed = self.changed.notified();
-            if !self.items.lock().is_draining() {
-                return;
-            }
-            changed.await;
-        }
-    }
-
-    /// Whether [`Self::shut_down`] or [`Self::shut_down_with_drain`] was called.
-    pub fn is_shutting_down(&self) -> bool {
-        self.items.lock().is_shutting_down()
+        self.change(|items, now| items.shut_down(now));
     }
 
     /// A snapshot of the queue's metrics.

@@ -23,45 +23,39 @@ async fn hangs(future: impl Future) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn producers_and_workers_until_shut_down() {
-    for drain in [false, true] {
-        let queue = queue();
-        let mut producers = JoinSet::new();
-        for item in 0..50 {
-            let queue = Arc::clone(&queue);
-            producers.spawn(async move {
-                for _ in 0..50 {
-                    queue.add(item);
-                    sleep(ms(1)).await;
-                }
-            });
-        }
-        let mut workers = JoinSet::new();
-        for _ in 0..10 {
-            let queue = Arc::clone(&queue);
-            workers.spawn(async move {
-                let mut got = 0;
-                while let Some(item) = queue.get().await {
-                    assert!(item < 50, "added after the queue was shut down");
-                    sleep(ms(3)).await;
-                    queue.done(&item);
-                    got += 1;
-                }
-                got
-            });
-        }
-        producers.join_all().await;
-        if drain {
-            queue.shut_down_with_drain().await;
-        } else {
-            queue.shut_down();
-        }
-        queue.add(50);
-        queue.add_after(51, ms(1));
-        queue.add_rate_limited(52);
-        let got: usize = workers.join_all().await.into_iter().sum();
-        assert!((50..2_500).contains(&got), "{got} pieces of work for 50 items added 50 times");
-        assert!(queue.is_empty());
+    let queue = queue();
+    let mut producers = JoinSet::new();
+    for item in 0..50 {
+        let queue = Arc::clone(&queue);
+        producers.spawn(async move {
+            for _ in 0..50 {
+                queue.add(item);
+                sleep(ms(1)).await;
+            }
+        });
     }
+    let mut workers = JoinSet::new();
+    for _ in 0..10 {
+        let queue = Arc::clone(&queue);
+        workers.spawn(async move {
+            let mut got = 0;
+            while let Some(item) = queue.get().await {
+                assert!(item < 50, "added after the queue was shut down");
+                sleep(ms(3)).await;
+                queue.done(&item);
+                got += 1;
+            }
+            got
+        });
+    }
+    producers.join_all().await;
+    queue.shut_down();
+    queue.add(50);
+    queue.add_after(51, ms(1));
+    queue.add_rate_limited(52);
+    let got: usize = workers.join_all().await.into_iter().sum();
+    assert!((50..2_500).contains(&got), "{got} pieces of work for 50 items added 50 times");
+    assert!(queue.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -94,46 +88,6 @@ async fn an_item_added_while_processed_comes_again_once_done() {
     queue.done(&"foo");
     queue.done(&"foo");
     assert!(hangs(queue.get()).await, "it was added twice, but before the second time it was processed");
-}
-
-#[tokio::test(start_paused = true)]
-async fn drain_waits_for_workers_and_for_what_they_left() {
-    let queue = queue();
-    queue.add("foo");
-    queue.add("bar");
-    assert_eq!(queue.get().await, Some("foo"));
-    queue.add("foo");
-    let drained = tokio::spawn({
-        let queue = Arc::clone(&queue);
-        async move { queue.shut_down_with_drain().await }
-    });
-    sleep(ms(1)).await;
-    assert!(queue.is_shutting_down());
-    assert_eq!(queue.get().await, Some("bar"), "what is queued is handed out");
-    assert_eq!(queue.get().await, None, "nothing is left, for now");
-    queue.done(&"bar");
-    queue.done(&"foo");
-    sleep(ms(1)).await;
-    assert!(!drained.is_finished(), "foo was added before");
-    assert_eq!(queue.get().await, Some("foo"));
-    queue.done(&"foo");
-    drained.await.expect("it ends");
-    assert_eq!(queue.get().await, None);
-}
-
-#[tokio::test(start_paused = true)]
-async fn shut_down_waits_for_nobody_and_ends_a_drain() {
-    let queue = queue();
-    queue.add("foo");
-    queue.get().await;
-    assert!(hangs(queue.shut_down_with_drain()).await);
-    let drained = tokio::spawn({
-        let queue = Arc::clone(&queue);
-        async move { queue.shut_down_with_drain().await }
-    });
-    sleep(ms(1)).await;
-    queue.shut_down();
-    drained.await.expect("it ends though foo is not done");
 }
 
 #[tokio::test(start_paused = true)]
