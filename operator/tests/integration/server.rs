@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use crate::control::sim::{self, merge};
 use http::{Method, Request, Response, StatusCode};
 use jiff::Timestamp;
 use kube::Client;
@@ -30,10 +31,7 @@ struct Objects {
 type Api = Arc<Mutex<Objects>>;
 
 fn failure(code: u16, reason: &str, message: &str) -> (u16, Value) {
-    (
-        code,
-        json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": code, "reason": reason, "message": message }),
-    )
+    (code, sim::failure(code, reason, message))
 }
 
 impl Objects {
@@ -104,24 +102,6 @@ impl Objects {
         let items: Vec<&Value> = all.iter().skip(from).take(2).copied().collect();
         let next = if from + 2 < all.len() { (from + 2).to_string() } else { String::new() };
         (200, json!({ "kind": "List", "apiVersion": "v1", "metadata": { "continue": next }, "items": items }))
-    }
-}
-
-/// Applies a JSON merge patch (RFC 7386).
-fn merge(into: &mut Value, patch: &Value) {
-    let Value::Object(changes) = patch else {
-        *into = patch.clone();
-        return;
-    };
-    if !into.is_object() {
-        *into = json!({});
-    }
-    for (key, change) in changes {
-        if change.is_null() {
-            into.as_object_mut().expect("it is one").remove(key);
-        } else {
-            merge(&mut into[key], change);
-        }
     }
 }
 

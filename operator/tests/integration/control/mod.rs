@@ -3,7 +3,7 @@
 
 mod drains;
 mod fleet;
-mod sim;
+pub(crate) mod sim;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -77,13 +77,16 @@ fn migration(cluster: &Cluster) {
     cluster.with(|world| world.put(&Id::new("nodemigrations", "", "kernel"), object));
 }
 
-fn nodes(cluster: &Cluster, count: usize) {
+/// A cluster of `count` nodes in three zones, all with the old kernel.
+fn with_nodes(seed: u64, count: usize) -> Cluster {
+    let cluster = Cluster::new(seed);
     cluster.with(|world| {
         for number in 0..count {
             let labels = json!({ "topology.kubernetes.io/zone": format!("zone-{}", number % 3) });
             world.add_node(&format!("node-{number}"), &labels, "6.8.0-48", &format!("old-{number}"));
         }
     });
+    cluster
 }
 
 fn get(cluster: &Cluster, kind: &str, name: &str) -> Value {
@@ -120,8 +123,7 @@ fn is_completed(cluster: &Cluster) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn a_migration_replaces_all_nodes_within_its_budget() {
-    let cluster = Cluster::new(1);
-    nodes(&cluster, 12);
+    let cluster = with_nodes(1, 12);
     cluster.with(|world| {
         world.run("web", 30, 3);
         world.run("db", 3, 1);
@@ -155,8 +157,7 @@ async fn whatever_fails_and_whenever_it_dies_each_machine_is_replaced_once() {
     let seeds = std::env::var("SEEDS").map_or(6, |seeds| seeds.parse().expect("a number"));
     let first = std::env::var("SEED").map_or(0, |seed| seed.parse().expect("a number"));
     for seed in first..first + seeds {
-        let cluster = Cluster::new(seed);
-        nodes(&cluster, 6);
+        let cluster = with_nodes(seed, 6);
         cluster.with(|world| {
             world.run("web", 12, 2);
             world.attach_volumes();
@@ -184,8 +185,7 @@ async fn whatever_fails_and_whenever_it_dies_each_machine_is_replaced_once() {
 
 #[tokio::test(start_paused = true)]
 async fn what_never_goes_blocks_its_node_only_and_force_ends_it() {
-    let cluster = Cluster::new(3);
-    nodes(&cluster, 4);
+    let cluster = with_nodes(3, 4);
     cluster.with(|world| {
         world.run("web", 4, 1);
         world.run("store", 1, 0);
@@ -209,8 +209,7 @@ async fn what_never_goes_blocks_its_node_only_and_force_ends_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_provider_that_fails_is_left_alone_and_its_pool_begins_nothing_until_it_answers() {
-    let cluster = Cluster::new(8);
-    nodes(&cluster, 6);
+    let cluster = with_nodes(8, 6);
     cluster.with(|world| {
         world.run("web", 6, 2);
         world.provider_fails = true;
@@ -241,8 +240,7 @@ async fn a_provider_that_fails_is_left_alone_and_its_pool_begins_nothing_until_i
 
 #[tokio::test(start_paused = true)]
 async fn a_webhook_that_denies_evictions_is_no_failure_of_the_api_server() {
-    let cluster = Cluster::new(11);
-    nodes(&cluster, 6);
+    let cluster = with_nodes(11, 6);
     cluster.with(|world| {
         world.run("guarded", 12, 12);
         world.denied = "guarded";
@@ -264,8 +262,7 @@ async fn a_webhook_that_denies_evictions_is_no_failure_of_the_api_server() {
 
 #[tokio::test(start_paused = true)]
 async fn an_operator_that_only_observes_rests_though_something_is_due() {
-    let cluster = Cluster::new(12);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(12, 3);
     let spec = json!({ "node": "gone", "causes": [{ "kind": "Manual" }] });
     let since = (sim::BEGIN - jiff::SignedDuration::from_hours(1)).to_string();
     let status = json!({ "phase": "Settling", "begunAt": since, "since": since });
@@ -285,8 +282,7 @@ async fn an_operator_that_only_observes_rests_though_something_is_due() {
 /// The CRDs of another release may admit objects that this one cannot parse.
 #[tokio::test(start_paused = true)]
 async fn an_object_that_cannot_be_read_hides_no_others() {
-    let cluster = Cluster::new(9);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(9, 3);
     cluster.with(|world| world.run("web", 3, 2));
     let odd = |name: &str| {
         let object = json!({ "metadata": { "generation": 1 }, "spec": { "expireAfter": "7 moons" } });
@@ -316,8 +312,7 @@ async fn an_object_that_cannot_be_read_hides_no_others() {
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_that_somebody_makes_waits_for_hands_and_is_undone_when_it_is_deleted() {
-    let cluster = Cluster::new(4);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(4, 3);
     cluster.with(|world| world.run("web", 6, 6));
     let id = Id::new("nodedrains", "", "by-me");
     let spec = json!({ "node": "node-1", "causes": [{ "kind": "Manual" }] });
@@ -339,8 +334,7 @@ async fn a_drain_that_somebody_makes_waits_for_hands_and_is_undone_when_it_is_de
 
 #[tokio::test(start_paused = true)]
 async fn preemptible_machines_are_drained_before_their_end_and_never_many_at_once() {
-    let cluster = Cluster::new(5);
-    nodes(&cluster, 12);
+    let cluster = with_nodes(5, 12);
     cluster.with(|world| world.run("web", 12, 3));
     let lifetime = json!({ "max": "2h", "startAfter": "30m" });
     let budget = json!({ "maxUnavailable": 2, "maxPerZone": 2 });
@@ -356,8 +350,7 @@ async fn preemptible_machines_are_drained_before_their_end_and_never_many_at_onc
 
 #[tokio::test(start_paused = true)]
 async fn a_machine_that_is_taken_away_is_emptied_in_time() {
-    let cluster = Cluster::new(6);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(6, 3);
     cluster.with(|world| {
         world.run("web", 3, 1);
         world.run("store", 3, 0);
@@ -404,8 +397,7 @@ async fn routes_of_the_releases_exist() {
 
 #[tokio::test(start_paused = true)]
 async fn of_two_replicas_one_works_and_the_other_goes_on_when_it_dies() {
-    let cluster = Cluster::new(7);
-    nodes(&cluster, 5);
+    let cluster = with_nodes(7, 5);
     cluster.with(|world| world.run("web", 10, 2));
     policy(&cluster, json!({ "provider": "cloud" }));
     migration(&cluster);

@@ -3,8 +3,7 @@
 use super::*;
 
 fn pool() -> Cluster {
-    let cluster = Cluster::new(1);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(1, 3);
     policy(&cluster, json!({ "provider": "cloud", "deadline": { "after": "5m", "late": "Force" } }));
     cluster
 }

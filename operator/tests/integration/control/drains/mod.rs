@@ -137,8 +137,7 @@ const SPOT: &str = "aws-node-termination-handler/spot-itn";
 #[tokio::test(start_paused = true)]
 async fn refused_evictions_are_reported_and_stop_no_other_drain() {
     for (code, delay) in [(429, 0), (500, 0), (500, 10), (400, 0)] {
-        let cluster = Cluster::new(1);
-        nodes(&cluster, 12);
+        let cluster = with_nodes(1, 12);
         policy(&cluster, json!({ "budget": { "maxUnavailable": 6, "maxPerZone": 6 } }));
         cluster.with(|world| (world.denied, world.denied_with) = ("vm", (code, Duration::from_secs(delay))));
         for number in 0..5 {
@@ -166,8 +165,7 @@ async fn refused_evictions_are_reported_and_stop_no_other_drain() {
 
 #[tokio::test(start_paused = true)]
 async fn interruptions_wait_for_no_budget() {
-    let cluster = Cluster::new(2);
-    nodes(&cluster, 6);
+    let cluster = with_nodes(2, 6);
     policy(&cluster, json!({ "pause": true, "budget": { "minReady": 6 } }));
     for node in ["node-3", "node-4"] {
         patch(&cluster, "nodes", node, json!({ "spec": { "unschedulable": true } }));
@@ -182,8 +180,7 @@ async fn interruptions_wait_for_no_budget() {
 
 #[tokio::test(start_paused = true)]
 async fn a_notice_is_met_by_evictions_alone() {
-    let cluster = Cluster::new(3);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(3, 3);
     cluster.with(|world| world.uses_full_grace = true);
     place(&cluster, "web", 42, "node-0", json!({}));
     let opt_out = json!({ "metadata": { "annotations": { "karpenter.sh/do-not-disrupt": "true" } } });
@@ -194,8 +191,7 @@ async fn a_notice_is_met_by_evictions_alone() {
 
 #[tokio::test(start_paused = true)]
 async fn the_last_namespaces_do_not_wait_past_a_notice() {
-    let cluster = Cluster::new(3);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(3, 3);
     place(&cluster, "store", 1, "node-0", json!({}));
     protect(&cluster, "store", 0).await;
     place(&cluster, "dns", 1, "node-0", json!({}));
@@ -212,8 +208,7 @@ async fn the_last_namespaces_do_not_wait_past_a_notice() {
 
 #[tokio::test(start_paused = true)]
 async fn a_pdb_that_yields_to_a_cordon_and_an_eviction_is_drained() {
-    let cluster = Cluster::new(4);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(4, 3);
     place(&cluster, "db", 1, "node-0", json!({}));
     protect(&cluster, "db", 0).await;
     request_drain(&cluster, "node-0");
@@ -224,8 +219,7 @@ async fn a_pdb_that_yields_to_a_cordon_and_an_eviction_is_drained() {
 
 #[tokio::test(start_paused = true)]
 async fn a_pdb_that_never_yields_is_tried_for_a_bounded_time() {
-    let cluster = Cluster::new(4);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(4, 3);
     place(&cluster, "db", 1, "node-0", json!({}));
     protect(&cluster, "db", 0).await;
     let deadline = json!({ "undoBackoff": "2m", "maxUndos": 2 });
@@ -246,8 +240,7 @@ async fn a_pdb_that_never_yields_is_tried_for_a_bounded_time() {
 #[tokio::test(start_paused = true)]
 async fn a_pod_that_returns_to_the_node_is_left_there() {
     for (tolerations, most) in [(json!([{ "operator": "Exists" }]), 1), (json!([]), 7)] {
-        let cluster = Cluster::new(5);
-        nodes(&cluster, 3);
+        let cluster = with_nodes(5, 3);
         cluster.with(|world| {
             let template = json!({ "spec": { "nodeName": "node-0", "tolerations": tolerations } });
             world.templates.insert("agent".to_owned(), template);
@@ -266,8 +259,7 @@ async fn a_pod_that_returns_to_the_node_is_left_there() {
 
 #[tokio::test(start_paused = true)]
 async fn returned_pods_do_not_end_with_the_machine_against_their_pdb() {
-    let cluster = Cluster::new(5);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(5, 3);
     cluster.with(|world| {
         let template = json!({ "spec": { "nodeName": "node-0", "tolerations": [{ "operator": "Exists" }] } });
         world.templates.insert("agent".to_owned(), template);
@@ -287,8 +279,7 @@ async fn force_finishes_on_an_unreachable_node_and_despite_finalizers() {
     for (finalizers, ready, why) in
         [(json!([]), "Unknown", "not ready"), (json!(["example.com/keep"]), "True", "example.com/keep")]
     {
-        let cluster = Cluster::new(6);
-        nodes(&cluster, 3);
+        let cluster = with_nodes(6, 3);
         place(&cluster, "lasting", 1, "node-0", json!({ "metadata": { "finalizers": finalizers } }));
         cluster.with(|world| {
             world.attach_volumes();
@@ -310,8 +301,7 @@ async fn force_finishes_on_an_unreachable_node_and_despite_finalizers() {
 
 #[tokio::test(start_paused = true)]
 async fn a_provider_error_shows_in_the_status_and_stops_no_other_machine() {
-    let cluster = Cluster::new(8);
-    nodes(&cluster, 6);
+    let cluster = with_nodes(8, 6);
     cluster.with(|world| world.undeletable = "old-0");
     policy(&cluster, json!({ "provider": "cloud", "budget": { "maxUnavailable": 2, "maxPerZone": 2 } }));
     request_drain(&cluster, "node-0");
@@ -333,8 +323,7 @@ async fn a_provider_error_shows_in_the_status_and_stops_no_other_machine() {
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_leaves_a_failing_provider_for_the_one_that_its_policy_names_now() {
-    let cluster = Cluster::new(8);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(8, 3);
     policy(&cluster, json!({ "provider": "elsewhere" }));
     request_drain(&cluster, "node-0");
     expect(&cluster, false, 30, waits_for("node-0", "ProviderError")).await;
@@ -345,8 +334,7 @@ async fn a_drain_leaves_a_failing_provider_for_the_one_that_its_policy_names_now
 
 #[tokio::test(start_paused = true)]
 async fn an_edited_policy_applies_to_a_waiting_drain_at_once() {
-    let cluster = Cluster::new(8);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(8, 3);
     policy(&cluster, json!({}));
     request_drain(&cluster, "node-0");
     let seconds = std::cell::Cell::new(0);
@@ -364,8 +352,7 @@ async fn an_edited_policy_applies_to_a_waiting_drain_at_once() {
 /// A pod that returned in the second of the lock looked older than the lock, and was evicted again.
 #[tokio::test(start_paused = true)]
 async fn a_lock_is_not_dated_in_the_future() {
-    let cluster = Cluster::new(5);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(5, 3);
     request_drain(&cluster, "node-0");
     expect(&cluster, false, 10, is_in("node-0", "Drained")).await;
     let json = |text: &str| serde_json::from_str::<Value>(text).expect("JSON");
@@ -379,8 +366,7 @@ async fn a_lock_is_not_dated_in_the_future() {
 
 #[tokio::test(start_paused = true)]
 async fn whatever_waits_says_why_in_its_status_and_an_event() {
-    let cluster = Cluster::new(9);
-    nodes(&cluster, 4);
+    let cluster = with_nodes(9, 4);
     place(&cluster, "bare", 1, "node-2", json!({ "metadata": { "ownerReferences": null } }));
     policy(&cluster, json!({ "provider": "typo" }));
     migration(&cluster);
@@ -425,8 +411,7 @@ async fn whatever_waits_says_why_in_its_status_and_an_event() {
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_starts_when_a_freeze_ends() {
-    let cluster = Cluster::new(7);
-    nodes(&cluster, 2);
+    let cluster = with_nodes(7, 2);
     // The simulation starts at 08:00.
     let freeze = json!({ "schedule": "0 8 * * *", "duration": "1m", "maxUnavailable": 0 });
     policy(&cluster, json!({ "windows": [{ "schedule": "0 0 * * *", "duration": "1d" }, freeze] }));

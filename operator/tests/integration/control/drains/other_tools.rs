@@ -7,8 +7,7 @@ const MAINTENANCE: &str = "aws-node-termination-handler/scheduled-maintenance";
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 fn with_provider() -> Cluster {
-    let cluster = Cluster::new(10);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(10, 3);
     place(&cluster, "web", 2, "node-0", json!({}));
     policy(&cluster, json!({ "provider": "cloud" }));
     cluster

@@ -4,8 +4,7 @@ use super::*;
 
 /// Sixteen concurrent drains among 34 nodes, in a pool without a provider.
 fn sixteen_drains() -> Cluster {
-    let cluster = Cluster::new(1);
-    nodes(&cluster, 34);
+    let cluster = with_nodes(1, 34);
     policy(&cluster, json!({ "budget": { "maxUnavailable": 16, "maxPerZone": 16 } }));
     (0..16).for_each(|number| request_drain(&cluster, &format!("node-{number}")));
     cluster
@@ -67,8 +66,7 @@ fn silence_watches(cluster: &Cluster) {
 #[tokio::test(start_paused = true)]
 async fn a_policy_that_is_paused_unseen_starts_no_drain() {
     for is_refused in [true, false] {
-        let cluster = Cluster::new(1);
-        nodes(&cluster, 3);
+        let cluster = with_nodes(1, 3);
         policy(&cluster, json!({ "expireAfter": "60s" }));
         let replica = replica(&cluster, "one");
         while_running(&cluster, &replica, async {
@@ -95,8 +93,7 @@ async fn a_policy_that_is_paused_unseen_starts_no_drain() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stale_kind_holds_voluntary_drains_only() {
-    let cluster = Cluster::new(1);
-    nodes(&cluster, 6);
+    let cluster = with_nodes(1, 6);
     policy(&cluster, json!({ "budget": { "maxUnavailable": 3 } }));
     while_running(&cluster, &replica(&cluster, "one"), async {
         pass(5).await;
@@ -115,8 +112,7 @@ async fn a_stale_kind_holds_voluntary_drains_only() {
 
 #[tokio::test(start_paused = true)]
 async fn a_notice_that_arrives_while_a_new_leader_lists_is_seen() {
-    let cluster = Cluster::new(1);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(1, 3);
     cluster.with(|world| world.node_list_delay = Duration::from_secs(4));
     while_running(&cluster, &replica(&cluster, "one"), async {
         // The first list has arrived, and the leader's is in transit.
@@ -129,8 +125,7 @@ async fn a_notice_that_arrives_while_a_new_leader_lists_is_seen() {
 
 #[tokio::test(start_paused = true)]
 async fn silent_watches_reopen_well_within_a_notice() {
-    let cluster = Cluster::new(1);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(1, 3);
     while_running(&cluster, &replica(&cluster, "one"), async {
         pass(1).await;
         silence_watches(&cluster);

@@ -5,8 +5,7 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn a_migration_stops_after_three_unchanged_replacements_until_it_is_edited() {
     for (count, reuses_names) in [(6, false), (1, false), (6, true), (1, true)] {
-        let cluster = Cluster::new(7);
-        nodes(&cluster, count);
+        let cluster = with_nodes(7, count);
         cluster.with(|world| (world.kernel, world.reuses_names) = ("6.8.0-48", reuses_names));
         policy(&cluster, json!({ "provider": "cloud" }));
         migration(&cluster);
@@ -31,8 +30,7 @@ async fn a_migration_stops_after_three_unchanged_replacements_until_it_is_edited
 
 #[tokio::test(start_paused = true)]
 async fn a_restart_resets_the_age_of_a_drained_node() {
-    let cluster = Cluster::new(7);
-    nodes(&cluster, 1);
+    let cluster = with_nodes(7, 1);
     let expired = json!({ "ops.keelson.dev/expires-at": "2020-01-01T00:00:00Z" });
     patch(&cluster, "nodes", "node-0", json!({ "metadata": { "annotations": expired } }));
     policy(&cluster, json!({ "expireAfter": "10m", "jitterPercent": 0 }));
@@ -46,8 +44,7 @@ async fn a_restart_resets_the_age_of_a_drained_node() {
 
 #[tokio::test(start_paused = true)]
 async fn a_migration_whose_replacements_never_join_stops_at_its_budget() {
-    let cluster = Cluster::new(7);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(7, 3);
     cluster.with(|world| world.replacements_join = false);
     policy(&cluster, json!({ "provider": "cloud", "settle": "1m" }));
     migration(&cluster);
@@ -77,8 +74,7 @@ async fn a_migration_whose_replacements_never_join_stops_at_its_budget() {
 
 #[tokio::test(start_paused = true)]
 async fn a_deadline_that_exceeds_the_lifetime_is_reported_and_drains_no_new_node() {
-    let cluster = Cluster::new(7);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(7, 3);
     policy(&cluster, json!({ "provider": "cloud", "lifetime": { "max": "2h", "startAfter": "1h" } }));
     run_for(&cluster, 3_590).await;
     assert!(all(&cluster, "nodedrains").is_empty(), "{}", summary(&cluster));
@@ -89,8 +85,7 @@ async fn a_deadline_that_exceeds_the_lifetime_is_reported_and_drains_no_new_node
 
 #[tokio::test(start_paused = true)]
 async fn a_replacement_counts_even_if_it_is_removed_first() {
-    let cluster = Cluster::new(7);
-    nodes(&cluster, 1);
+    let cluster = with_nodes(7, 1);
     let join = |name: &str, kernel| cluster.with(|world| world.add_node(name, &json!({}), kernel, name));
     for name in ["a", "b", "c"] {
         join(name, "6.8.0-101");
@@ -110,8 +105,7 @@ async fn a_replacement_counts_even_if_it_is_removed_first() {
 
 #[tokio::test(start_paused = true)]
 async fn a_missing_replacement_has_a_metric_until_it_joins() {
-    let cluster = Cluster::new(7);
-    nodes(&cluster, 1);
+    let cluster = with_nodes(7, 1);
     cluster.with(|world| world.replacements_join = false);
     policy(&cluster, json!({ "provider": "cloud", "settle": "1m" }));
     migration(&cluster);
@@ -130,8 +124,7 @@ async fn a_missing_replacement_has_a_metric_until_it_joins() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_is_deleted_during_its_termination_holds_the_budget() {
-    let cluster = Cluster::new(7);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(7, 3);
     cluster.with(|world| world.undeletable = "old-0");
     policy(&cluster, json!({ "provider": "cloud" }));
     migration(&cluster);

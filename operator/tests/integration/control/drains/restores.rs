@@ -4,8 +4,7 @@ use super::*;
 
 /// Three nodes, with one pod on `node-0`.
 fn one_pod() -> Cluster {
-    let cluster = Cluster::new(1);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(1, 3);
     policy(&cluster, json!({ "provider": "cloud" }));
     place(&cluster, "web", 1, "node-0", json!({}));
     cluster.with(|world| world.replicas.clear());

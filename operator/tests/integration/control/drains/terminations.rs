@@ -8,8 +8,7 @@ const AT_MINIMUM: &str = "Terminating instance without replacement will violate 
 
 /// A pool whose `node-0` has this provider ID.
 fn pool(provider_id: &str) -> Cluster {
-    let cluster = Cluster::new(1);
-    nodes(&cluster, 3);
+    let cluster = with_nodes(1, 3);
     patch(&cluster, "nodes", "node-0", json!({ "spec": { "providerID": provider_id } }));
     policy(&cluster, json!({ "provider": "cloud", "drain": { "loadBalancerDelay": "0s" } }));
     cluster
