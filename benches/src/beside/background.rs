@@ -261,8 +261,7 @@ impl Background {
 pub(crate) async fn space_is_back(connection: &mut Connection) -> Result<(), Failure> {
     let (mut least, mut since) = (i64::MAX, clock::now());
     while clock::now().saturating_duration_since(since) < SHRINKS_WITHIN {
-        let status = connection.unary(path::STATUS, frame(&wire::StatusRequest {})).await?;
-        let status = wire::StatusResponse::decode(status)?;
+        let status = connection.status().await?;
         let size = status.db_size + status.db_size_in_use;
         if size < least {
             (least, since) = (size, clock::now());

@@ -11,11 +11,13 @@ use std::task::Poll;
 
 use bytes::{Buf, Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, Version};
+use prost::Message;
 use tokio::net::TcpStream;
 
 use super::coalesce::{Gathered, Transport};
 use super::failure::{Failure, percent_decode};
 use super::tls;
+use super::wire::{StatusResponse, frame, path};
 
 /// Receive window of a stream and of a connection: large, so that lists are limited by the server and not by windows.
 const WINDOW_BYTES: u32 = 16 << 20;
@@ -188,6 +190,19 @@ impl Connection {
         }
         answer.advance(5);
         Ok(answer)
+    }
+
+    /// As [`Connection::unary`], and encodes the request and decodes the response.
+    pub(crate) async fn call<R: Message + Default>(
+        &mut self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<R, Failure> {
+        Ok(R::decode(self.unary(path, frame(request)).await?)?)
+    }
+
+    pub(crate) async fn status(&mut self) -> Result<StatusResponse, Failure> {
+        self.call(path::STATUS, &()).await
     }
 
     /// Calls a method and throws its answer away as it comes; returns its size in bytes. For unary and streamed answers.

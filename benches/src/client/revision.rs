@@ -1,8 +1,6 @@
 //! Reads a server's current revision, which also shows that it is ready.
 
-use prost::Message as _;
-
-use super::wire::{self, frame, path};
+use super::wire::{self, path};
 use super::{Connection, Endpoint, Failure};
 
 /// The current revision, by a linearizable read on a connection of its own.
@@ -12,6 +10,5 @@ use super::{Connection, Endpoint, Failure};
 pub(crate) async fn head_revision(endpoint: &Endpoint) -> Result<i64, Failure> {
     let mut connection = Connection::open(endpoint).await?;
     let request = wire::RangeRequest { key: "\0".into(), count_only: true, ..Default::default() };
-    let answer = connection.unary(path::RANGE, frame(&request)).await?;
-    Ok(wire::revision_of(&wire::RangeResponse::decode(answer)?.header))
+    Ok(wire::revision_of(&connection.call::<wire::RangeResponse>(path::RANGE, &request).await?.header))
 }

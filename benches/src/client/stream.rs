@@ -49,6 +49,14 @@ pub(crate) struct Answers {
 }
 
 impl Answers {
+    async fn of(response: h2::client::ResponseFuture) -> Result<Answers, Failure> {
+        let (head, stream) = response.await?.into_parts();
+        if stream.is_end_stream() {
+            check_status(&head.headers, None)?;
+        }
+        Ok(Answers { stream, received: BytesMut::new() })
+    }
+
     /// The next answer, not decoded; `None` once the server has ended the stream well. May be dropped and called again.
     ///
     /// # Errors
@@ -96,11 +104,7 @@ pub(crate) async fn answers(
     request: Bytes,
 ) -> Result<Answers, Failure> {
     let (response, _) = connection.start(path, request, true).await?;
-    let (head, stream) = response.await?.into_parts();
-    if stream.is_end_stream() {
-        check_status(&head.headers, None)?;
-    }
-    Ok(Answers { stream, received: BytesMut::new() })
+    Answers::of(response).await
 }
 
 /// Opens a watch stream on `connection` with a first watcher.
@@ -113,11 +117,7 @@ pub(crate) async fn watch(
 ) -> Result<(Requests, Answers), Failure> {
     let request = frame(&WatchRequest { create: Some(first), progress: None });
     let (response, requests) = connection.start(path::WATCH, request, false).await?;
-    let (head, stream) = response.await?.into_parts();
-    if stream.is_end_stream() {
-        check_status(&head.headers, None)?;
-    }
-    Ok((Requests(requests), Answers { stream, received: BytesMut::new() }))
+    Ok((Requests(requests), Answers::of(response).await?))
 }
 
 #[cfg(test)]

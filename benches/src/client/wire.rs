@@ -281,9 +281,6 @@ pub(crate) struct LeaseKeepAliveResponse {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct StatusRequest {}
-
-#[derive(Clone, PartialEq, Message)]
 pub(crate) struct StatusResponse {
     #[prost(message, optional, tag = "1")]
     pub(crate) header: Option<ResponseHeader>,
@@ -296,9 +293,6 @@ pub(crate) struct StatusResponse {
     #[prost(int64, tag = "9")]
     pub(crate) db_size_in_use: i64,
 }
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct GroupListRequest {}
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct GroupStatus {

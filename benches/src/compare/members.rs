@@ -4,14 +4,12 @@
 
 use std::time::Duration;
 
-use prost::Message as _;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use super::conditions::{Conditions, certificates, proxy, syncs};
 use super::runner::Options;
 use super::samples::Side;
-use crate::client::wire::{StatusRequest, StatusResponse, frame, path};
 use crate::client::{Connection, Endpoint, Failure};
 use crate::launch::{MemberFlags, Process, initial_cluster, shell_line};
 use crate::load::process::Processes;
@@ -21,6 +19,9 @@ const READY_PATIENCE: Duration = Duration::from_secs(120);
 
 /// The quota unless a case sets one: more than any case writes. By default etcd would stop at 2 GiB.
 const QUOTA_BYTES: u64 = 64 << 30;
+
+const POLL: Duration = Duration::from_millis(50);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// All members of one side, running.
 pub(super) struct Members {
@@ -168,8 +169,7 @@ impl Members {
     pub(super) async fn leader(&self) -> Result<u16, Failure> {
         for (port, _) in &self.servers {
             let mut connection = Connection::open(&self.endpoint(*port)).await?;
-            let answer = connection.unary(path::STATUS, frame(&StatusRequest {})).await?;
-            let status = StatusResponse::decode(answer)?;
+            let status = connection.status().await?;
             if status.header.is_some_and(|header| header.member_id == status.leader) {
                 return Ok(*port);
             }
@@ -197,4 +197,19 @@ impl Members {
     pub(super) fn kill(&mut self) -> Result<(), Failure> {
         self.servers.iter_mut().try_for_each(|(_, server)| server.kill())
     }
+}
+
+/// Polls until `is_done`, for at most [`TIMEOUT`].
+pub(super) async fn wait_for(
+    what: &str,
+    is_done: impl AsyncFn() -> Result<bool, Failure>,
+) -> Result<(), Failure> {
+    let polling = async {
+        while !is_done().await? {
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(())
+    };
+    let late = |_| Failure::Transport(format!("timed out after {TIMEOUT:?} waiting for {what}"));
+    tokio::time::timeout(TIMEOUT, polling).await.map_err(late)?
 }

@@ -128,7 +128,7 @@ pub(super) async fn run(
             idle(&[members.processes()]).await;
             let written = device.zip(device_written_bytes()).map(|(before, after)| after - before);
             report["device_written_bytes"] = json!(written);
-            report["data_bytes"] = json!(disk_bytes(&options.data(side)));
+            report["data_bytes"] = json!(disk_bytes(&options.data(side), ""));
             report["resident_bytes"] = json!(members.processes().sample()?.resident_bytes);
             Ok((report, others))
         }
@@ -150,12 +150,12 @@ pub(super) async fn run(
         }
         Run::Kills(words) => {
             let times = kills(options, side, members, words).await?;
-            Ok((json!({"start_ms": times, "data_bytes": disk_bytes(&options.data(side))}), None))
+            Ok((json!({"start_ms": times, "data_bytes": disk_bytes(&options.data(side), "")}), None))
         }
         Run::Restart => {
             let resident = members.processes().sample()?.resident_bytes;
             let mut report = restart(options, side, members).await?;
-            report["data_bytes"] = json!(disk_bytes(&options.data(side)));
+            report["data_bytes"] = json!(disk_bytes(&options.data(side), ""));
             report["resident_bytes"] = json!(resident);
             Ok((report, None))
         }
@@ -229,16 +229,18 @@ pub(super) async fn compact(endpoint: &Endpoint) -> Result<(), Failure> {
     space_is_back(&mut connection).await
 }
 
-/// Bytes that a directory takes on the disk.
-pub(super) fn disk_bytes(directory: &Path) -> u64 {
+/// Bytes on the disk of the files below `directory` whose names end with `suffix`.
+pub(super) fn disk_bytes(directory: &Path, suffix: &str) -> u64 {
     const BLOCK_BYTES: u64 = 512;
     let Ok(entries) = fs::read_dir(directory) else { return 0 };
     entries
         .flatten()
         .map(|entry| match entry.metadata() {
-            Ok(metadata) if metadata.is_dir() => disk_bytes(&entry.path()),
-            Ok(metadata) => metadata.blocks() * BLOCK_BYTES,
-            Err(_) => 0,
+            Ok(metadata) if metadata.is_dir() => disk_bytes(&entry.path(), suffix),
+            Ok(metadata) if entry.file_name().to_string_lossy().ends_with(suffix) => {
+                metadata.blocks() * BLOCK_BYTES
+            }
+            _ => 0,
         })
         .sum()
 }

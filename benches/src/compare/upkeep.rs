@@ -26,9 +26,7 @@ impl Upkeep {
     }
 
     fn read(metrics: &str) -> Option<Upkeep> {
-        let value = |name: &str| -> Option<f64> {
-            metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok())
-        };
+        let value = |name| metric_sum(metrics, name);
         Some(Upkeep {
             flushes: value("keelson_engine_flushes_total")?,
             merges: value("keelson_engine_merges_total")?,

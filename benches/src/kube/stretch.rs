@@ -4,11 +4,9 @@ use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
-use prost::Message;
 use serde::Serialize;
 
 use super::tally::{HEARTBEAT, Tally};
-use crate::client::wire::{StatusRequest, StatusResponse, frame, path};
 use crate::client::{Connection, Failure};
 use crate::clock;
 use crate::load::driver::latencies;
@@ -126,8 +124,7 @@ impl Stretches {
     }
 
     async fn end(&mut self, tally: &Tally, events: &RefCell<Histogram<u64>>) -> Result<Stretch, Failure> {
-        let status = self.connection.unary(path::STATUS, frame(&StatusRequest {})).await?;
-        let store_bytes = StatusResponse::decode(status)?.db_size;
+        let store_bytes = self.connection.status().await?.db_size;
         let sample = self.server.as_ref().and_then(|server| server.sample().ok());
         let calls = tally.kinds.borrow().values().map(Histogram::len).sum();
         let next = Mark {
@@ -170,6 +167,7 @@ fn difference(now: &Histogram<u64>, before: &Histogram<u64>) -> Histogram<u64> {
 mod tests {
     use super::*;
     use crate::client::scripted::{Answer, serve};
+    use crate::client::wire::{StatusResponse, frame};
 
     #[tokio::test(flavor = "local")]
     async fn a_stretch_counts_only_what_came_in_it() {

@@ -3,10 +3,8 @@
 
 use std::cell::{Cell, RefCell};
 
-use prost::Message as _;
-
 use super::payload::Keys;
-use crate::client::wire::{RangeRequest, RangeResponse, frame, path};
+use crate::client::wire::{RangeRequest, RangeResponse, path};
 use crate::client::{Connection, Endpoint, Failure};
 
 /// Keys read at once.
@@ -31,7 +29,7 @@ impl KnownRevisions {
         let mut connection = Connection::open(endpoint).await?;
         let mut request = RangeRequest { keys_only: true, limit: PAGE, ..all };
         loop {
-            let answer = RangeResponse::decode(connection.unary(path::RANGE, frame(&request)).await?)?;
+            let answer: RangeResponse = connection.call(path::RANGE, &request).await?;
             for kv in &answer.kvs {
                 if let Some(index) = keys.index(&kv.key) {
                     revisions[index] = kv.mod_revision;
@@ -65,7 +63,7 @@ impl KnownRevisions {
 mod tests {
     use super::*;
     use crate::client::scripted::{Answer, serve};
-    use crate::client::wire::KeyValue;
+    use crate::client::wire::{KeyValue, frame};
 
     #[tokio::test(flavor = "local")]
     async fn all_pages_are_read_and_other_keys_are_not_taken_for_ours() {

@@ -8,12 +8,11 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use prost::Message as _;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use super::work::Work;
-use crate::client::wire::{self, Compare, PutRequest, RequestOp, TxnRequest, TxnResponse, frame, path};
+use crate::client::wire::{self, Compare, PutRequest, RequestOp, TxnRequest, TxnResponse, path};
 use crate::client::{Connection, Failure};
 use crate::clock;
 
@@ -76,7 +75,7 @@ pub(crate) async fn open_accounts(connection: &mut Connection, accounts: u32) ->
 pub(crate) async fn check_sum(connection: &mut Connection, accounts: u32) -> Result<(), Failure> {
     let range_end = wire::prefix_end(PREFIX.as_bytes());
     let request = wire::RangeRequest { key: PREFIX.into(), range_end, ..Default::default() };
-    let all = wire::RangeResponse::decode(connection.unary(path::RANGE, frame(&request)).await?)?;
+    let all: wire::RangeResponse = connection.call(path::RANGE, &request).await?;
     let sum = all.kvs.iter().map(balance).sum::<Result<i64, _>>()?;
     let want = OPENING_BALANCE * i64::from(accounts);
     if sum == want {
@@ -110,7 +109,7 @@ async fn txn(
     success: Vec<RequestOp>,
 ) -> Result<TxnResponse, Failure> {
     let request = TxnRequest { compare, success, failure: Vec::new() };
-    Ok(TxnResponse::decode(connection.unary(path::TXN, frame(&request)).await?)?)
+    connection.call(path::TXN, &request).await
 }
 
 fn account(index: u32) -> Bytes {

@@ -10,7 +10,6 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use prost::Message;
 use rand::Rng;
 use rand::rngs::StdRng;
 use serde::Serialize;
@@ -365,7 +364,7 @@ impl Run<'_> {
         let (key, range_end) = (PREFIX.into(), prefix_end(PREFIX.as_bytes()));
         let request = wire::RangeRequest { key, range_end, revision, ..Default::default() };
         let mut connection = Connection::open(&self.options.endpoint).await?;
-        let answer = wire::RangeResponse::decode(connection.unary(path::RANGE, frame(&request)).await?)?;
+        let answer: wire::RangeResponse = connection.call(path::RANGE, &request).await?;
         Ok(answer.kvs.iter().map(row).collect())
     }
 

@@ -6,13 +6,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use prost::Message;
 use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::names::{key_name, row, value_of};
 use super::record::{Action, Call, Finding, KeyId, Outcome, Row, WriteId};
-use crate::client::wire::{self, frame, path};
+use crate::client::wire::{self, path};
 use crate::client::{Connection, Endpoint, Failure};
 use crate::clock;
 
@@ -206,12 +205,12 @@ async fn call(
     Ok(match *action {
         Action::Put { key, write } => {
             let request = wire::PutRequest::new(key_name(key), value_of(write, size));
-            let answer = wire::PutResponse::decode(connection.unary(path::PUT, frame(&request)).await?)?;
+            let answer: wire::PutResponse = connection.call(path::PUT, &request).await?;
             Ok(Outcome::Wrote { revision: wire::revision_of(&answer.header) })
         }
         Action::Update { key, write, expected } => {
             let request = wire::update_request(key_name(key), value_of(write, size), expected);
-            let answer = wire::TxnResponse::decode(connection.unary(path::TXN, frame(&request)).await?)?;
+            let answer: wire::TxnResponse = connection.call(path::TXN, &request).await?;
             let revision = wire::revision_of(&answer.header);
             if answer.succeeded {
                 return Ok(Ok(Outcome::Wrote { revision }));
@@ -225,13 +224,12 @@ async fn call(
             let put = |key| wire::PutRequest::new(key_name(key), value_of(write, size));
             let success = keys.map(|key| wire::RequestOp::put(put(key))).to_vec();
             let request = wire::TxnRequest { success, ..Default::default() };
-            let answer = wire::TxnResponse::decode(connection.unary(path::TXN, frame(&request)).await?)?;
+            let answer: wire::TxnResponse = connection.call(path::TXN, &request).await?;
             Ok(Outcome::Wrote { revision: wire::revision_of(&answer.header) })
         }
         Action::Delete { key } => {
             let request = wire::DeleteRangeRequest { key: key_name(key), ..Default::default() };
-            let answer = connection.unary(path::DELETE_RANGE, frame(&request)).await?;
-            let answer = wire::DeleteRangeResponse::decode(answer)?;
+            let answer: wire::DeleteRangeResponse = connection.call(path::DELETE_RANGE, &request).await?;
             let revision = wire::revision_of(&answer.header);
             match answer.deleted {
                 0 => Ok(Outcome::Read { revision, row: None }),
@@ -241,7 +239,7 @@ async fn call(
         }
         Action::Get { key } => {
             let request = wire::RangeRequest { key: key_name(key), ..Default::default() };
-            let answer = wire::RangeResponse::decode(connection.unary(path::RANGE, frame(&request)).await?)?;
+            let answer: wire::RangeResponse = connection.call(path::RANGE, &request).await?;
             single_row(key, &answer)
                 .map(|row| Outcome::Read { revision: wire::revision_of(&answer.header), row })
         }

@@ -98,7 +98,7 @@ impl Fixture {
         path: &'static str,
         request: &impl Message,
     ) -> Result<R, Failure> {
-        call(&self.members[0], path, request).await
+        self.members[0].clone().call(path, request).await
     }
 
     pub(super) async fn ranges(&self) -> Result<Vec<OwnedRange>, Failure> {
@@ -109,7 +109,7 @@ impl Fixture {
     pub(super) async fn groups(&self) -> Result<Vec<GroupStatus>, Failure> {
         let mut newest: Vec<GroupStatus> = Vec::new();
         for member in &self.members {
-            let wire::GroupListResponse { groups } = call(member, path::GROUP_LIST, &()).await?;
+            let wire::GroupListResponse { groups } = member.clone().call(path::GROUP_LIST, &()).await?;
             newest.resize(newest.len().max(groups.len()), GroupStatus::default());
             for (newest, group) in newest.iter_mut().zip(groups) {
                 if group.term > newest.term {
@@ -157,7 +157,7 @@ impl Fixture {
                 for first in (keys.count * part / parts..end).step_by(TXN_KEYS as usize) {
                     let success = (first..end.min(first + TXN_KEYS)).map(put).collect();
                     let txn = wire::TxnRequest { success, ..Default::default() };
-                    let response: wire::TxnResponse = call(&member, path::TXN, &txn).await?;
+                    let response: wire::TxnResponse = member.clone().call(path::TXN, &txn).await?;
                     revision = wire::revision_of(&response.header);
                 }
                 Ok::<_, Failure>(revision)
@@ -177,7 +177,7 @@ impl Fixture {
         let (key, range_end) = (PREFIX.into(), wire::prefix_end(PREFIX.as_bytes()));
         let request = wire::RangeRequest { key, range_end, count_only: true, ..Default::default() };
         for (number, member) in (1..).zip(&self.members) {
-            let wire::RangeResponse { count, .. } = call(member, path::RANGE, &request).await?;
+            let wire::RangeResponse { count, .. } = member.clone().call(path::RANGE, &request).await?;
             if count as u64 != expected {
                 return Err(Failure::Transport(format!("member {number} has {count} keys, not {expected}")));
             }
@@ -197,12 +197,4 @@ impl Fixture {
             }
         }
     }
-}
-
-async fn call<R: Message + Default>(
-    member: &Connection,
-    path: &'static str,
-    request: &impl Message,
-) -> Result<R, Failure> {
-    Ok(R::decode(member.clone().unary(path, frame(request)).await?)?)
 }

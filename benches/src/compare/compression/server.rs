@@ -2,18 +2,13 @@
 
 #![allow(clippy::disallowed_methods, reason = "reports of real programs")]
 
-use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use prost::Message as _;
-
 use super::{Contender, Figures, Options};
-use crate::client::wire::{StatusRequest, StatusResponse, frame, path};
+use crate::client::wire::StatusResponse;
 use crate::client::{Connection, Failure};
-use crate::compare::members::{Members, endpoint};
+use crate::compare::members::{Members, endpoint, wait_for};
 use crate::compare::samples::Side;
 use crate::compare::upkeep::{metric_sum, scrape};
 use crate::compare::{runner, trial};
@@ -27,8 +22,6 @@ pub(super) const TRAINING_PAUSE: Duration = Duration::from_secs(1);
 pub(super) const CALLERS_64: (usize, usize) = (8, 8);
 /// The cluster version from which values are compressed.
 const COMPRESSION_VERSION: f64 = 3.0;
-const VERSION_POLL: Duration = Duration::from_millis(50);
-const VERSION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The running members of a contender.
 pub(super) struct Server {
@@ -80,8 +73,7 @@ impl Server {
     }
 
     pub(super) async fn status(&self) -> Result<StatusResponse, Failure> {
-        let mut connection = Connection::open(&endpoint(self.port)).await?;
-        Ok(StatusResponse::decode(connection.unary(path::STATUS, frame(&StatusRequest {})).await?)?)
+        Connection::open(&endpoint(self.port)).await?.status().await
     }
 
     /// Bytes of the leader's index, and of the values that it references.
@@ -95,7 +87,7 @@ impl Server {
 
     /// Bytes of a member's directory, on average.
     pub(super) fn disk_bytes(&self) -> u64 {
-        trial::disk_bytes(&self.options.data(self.side)) / u64::from(self.options.members)
+        trial::disk_bytes(&self.options.data(self.side), "") / u64::from(self.options.members)
     }
 
     /// CPU time of the threads that are alive.
@@ -117,7 +109,7 @@ impl Server {
         Ok(Counters {
             cpu_nanos: self.members.processes().total_cpu_nanos()? as f64,
             device_bytes: device_written_bytes().ok_or_else(|| missing("/sys/block"))? as f64,
-            segment_bytes: segment_bytes(&self.options.data(self.side)) as f64,
+            segment_bytes: trial::disk_bytes(&self.options.data(self.side), ".seg") as f64,
             logged_bytes: metric_sum(&metrics, "keelson_engine_logged_bytes_total"),
             peer_bytes,
         })
@@ -172,28 +164,10 @@ async fn wait_for_version(members: &Members) -> Result<(), Failure> {
         let version = scrape(port).and_then(|metrics| metric_sum(&metrics, "keelson_cluster_version"));
         version.is_some_and(|version| version >= COMPRESSION_VERSION)
     };
-    let raised = async {
-        while !members.ports().all(has_it) {
-            tokio::time::sleep(VERSION_POLL).await;
-        }
-    };
-    tokio::time::timeout(VERSION_TIMEOUT, raised).await.map_err(|_| {
-        Failure::Transport(format!(
-            "the cluster version did not reach {COMPRESSION_VERSION} in {VERSION_TIMEOUT:?}; compression needs it"
-        ))
+    wait_for(&format!("cluster version {COMPRESSION_VERSION}, which compression needs"), async || {
+        Ok(members.ports().all(has_it))
     })
-}
-
-fn segment_bytes(directory: &Path) -> u64 {
-    const BLOCK_BYTES: u64 = 512;
-    let bytes = |entry: fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => segment_bytes(&entry.path()),
-        Ok(metadata) if entry.path().extension().is_some_and(|it| it == "seg") => {
-            metadata.blocks() * BLOCK_BYTES
-        }
-        _ => 0,
-    };
-    fs::read_dir(directory).into_iter().flatten().flatten().map(bytes).sum()
+    .await
 }
 
 #[cfg(test)]

@@ -3,20 +3,15 @@
 //! It keeps no connection open, since that would change which shards a load's connections get.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
-
-use prost::Message as _;
 
 use super::Contender;
 use super::sample::Setup;
 use super::threads::Threads;
 use crate::cli::CoresArgs;
-use crate::client::wire::{
-    GroupListRequest, GroupListResponse, GroupStatus, StatusRequest, StatusResponse, frame, path,
-};
+use crate::client::wire::{GroupListResponse, GroupStatus, path};
 use crate::client::{Connection, Endpoint, Failure};
 use crate::compare::conditions::Conditions;
-use crate::compare::members::{Members, endpoint, loopback};
+use crate::compare::members::{Members, endpoint, loopback, wait_for};
 use crate::compare::runner::{self, Options};
 use crate::compare::samples::Side;
 use crate::compare::upkeep::{metric_sum, scrape};
@@ -25,8 +20,6 @@ use crate::load::affinity::ReservedCores;
 
 const FORCED_SHARDS: &str = "BENCH_KEELSON_SHARDS";
 const PORTS: u16 = 24;
-const POLL: Duration = Duration::from_millis(50);
-pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Dropping it kills the members and removes their data. Their log stays.
 pub(super) struct Cluster {
@@ -120,15 +113,11 @@ impl Cluster {
         let (mut ids, mut views) = (Vec::new(), Vec::new());
         for port in self.members.ports() {
             let mut connection = Connection::open(&self.members.endpoint(port)).await?;
-            let status =
-                StatusResponse::decode(connection.unary(path::STATUS, frame(&StatusRequest {})).await?)?;
+            let status = connection.status().await?;
             ids.push(status.header.map(|header| header.member_id));
             views.push(match self.side {
                 Side::Etcd => vec![GroupStatus { leader: status.leader, term: status.raft_term }],
-                Side::Keelson => {
-                    let response = connection.unary(path::GROUP_LIST, frame(&GroupListRequest {})).await?;
-                    GroupListResponse::decode(response)?.groups
-                }
+                Side::Keelson => connection.call::<GroupListResponse>(path::GROUP_LIST, &()).await?.groups,
             });
         }
         views.dedup();
@@ -147,21 +136,6 @@ impl Drop for Cluster {
             eprintln!("keelson-load: cannot remove the cluster: {failure}");
         }
     }
-}
-
-/// Polls until `is_done`, for at most [`TIMEOUT`].
-pub(super) async fn wait_for(
-    what: &str,
-    is_done: impl AsyncFn() -> Result<bool, Failure>,
-) -> Result<(), Failure> {
-    let polling = async {
-        while !is_done().await? {
-            tokio::time::sleep(POLL).await;
-        }
-        Ok(())
-    };
-    let late = |_| Failure::Transport(format!("timed out after {TIMEOUT:?} waiting for {what}"));
-    tokio::time::timeout(TIMEOUT, polling).await.map_err(late)?
 }
 
 /// The port that a member's proxy would have.

@@ -5,12 +5,13 @@
 
 use std::rc::Rc;
 
-use super::cluster::{Cluster, wait_for};
+use super::cluster::Cluster;
 use super::sample::Figures;
 use super::window::Clients;
 use crate::cli::CoresArgs;
 use crate::client::Failure;
 use crate::client::wire::{Framer, RangeRequest, prefix_end};
+use crate::compare::members::wait_for;
 use crate::compare::samples::Side;
 use crate::load::driver::Limit;
 use crate::load::known::KnownRevisions;

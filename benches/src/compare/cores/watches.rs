@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use super::cluster::TIMEOUT;
 use crate::client::fields::{Field, Fields};
 use crate::client::stream::{self, Answers};
 use crate::client::wire::WatchCreateRequest;
 use crate::client::{Connection, Failure};
 use crate::clock;
+use crate::compare::members::TIMEOUT;
 
 const POLL: Duration = Duration::from_millis(2);
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::cluster::{Cluster, Leader, TIMEOUT};
+use super::cluster::{Cluster, Leader};
 use super::profile::Recording;
 use super::sample::Figures;
 use super::threads::{Cost, Threads, ranked, total_us};
@@ -15,6 +15,7 @@ use crate::client::wire::{RangeRequest, frame, path};
 use crate::client::{Connection, Failure};
 use crate::clock;
 use crate::compare::machine::Others;
+use crate::compare::members::TIMEOUT;
 use crate::compare::samples::Side;
 use crate::load::driver::{self, Limit, Plan};
 use crate::load::process::Processes;
