@@ -15,19 +15,20 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use common::auth::{enable_auth, with_token};
 use common::clients::etcdserverpb::auth_client::AuthClient;
 use common::clients::etcdserverpb::kv_client::KvClient;
 use common::clients::etcdserverpb::lease_client::LeaseClient;
 use common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use common::clients::etcdserverpb::watch_client::WatchClient;
-use common::program::keelson;
+use common::kv::watch_request;
+use common::program::run_at;
 use common::topology::{Topology, allow_large_requests, topology};
 use common::{Connection, Running, page, served_with, settings, soon, until};
 use futures_util::{StreamExt as _, stream};
 use pb::request_op::Request::{RequestDeleteRange, RequestPut, RequestRange};
-use server::pb::authpb::Permission;
 use server::pb::etcdserverpb as pb;
-use tonic::{Request, Streaming};
+use tonic::Streaming;
 
 /// With groups or sets, neighbouring prefixes have different owners.
 const PREFIXES: [&str; 3] = ["a", "b", "c"];
@@ -196,11 +197,9 @@ async fn evict(connection: &Connection) {
 
 /// Runs a subcommand, and returns its output.
 fn run(running: &Running, words: &str) -> String {
-    let output = keelson(&[]).args(words.split(' ')).arg(format!("--endpoints={}", running.client)).output();
-    let output = output.expect("it runs");
-    assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
+    let stdout = run_at(running.client, &Vec::from_iter(words.split(' '))).expect(words);
     check(words);
-    String::from_utf8(output.stdout).expect("text")
+    stdout
 }
 
 /// Sets quotas, for which the state machine and the evaluators need the previous size of each key.
@@ -264,13 +263,7 @@ async fn watch(
     let pb::RangeRequest { key, range_end, .. } = all();
     let create =
         pb::WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() };
-    let request =
-        pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
-    let requests = stream::iter([request]).chain(stream::pending());
-    let request = match token {
-        Some(token) => with_token(token, requests),
-        None => Request::new(requests),
-    };
+    let request = with_token(token, stream::iter([watch_request(create)]).chain(stream::pending()));
     soon(WatchClient::new(connection.clone()).watch(request)).await.expect("opened").into_inner()
 }
 
@@ -339,43 +332,25 @@ async fn leases(connection: &Connection) {
 /// user's token, and the revision of the last request.
 async fn with_permissions(connection: &Connection) -> (String, i64) {
     let mut auth = AuthClient::new(connection.clone());
-    for name in ["root", "user"] {
-        let user =
-            pb::AuthUserAddRequest { name: name.into(), password: "secret".into(), ..Default::default() };
-        auth.user_add(user).await.expect("added");
-        auth.role_add(pb::AuthRoleAddRequest { name: name.into() }).await.expect("added");
-        let grant = pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() };
-        auth.user_grant_role(grant).await.expect("granted");
-    }
-    let perm_type = server::pb::authpb::permission::Type::Readwrite.into();
-    let perm = Some(Permission { perm_type, key: all().key, range_end: all().range_end });
-    auth.role_grant_permission(pb::AuthRoleGrantPermissionRequest { name: "user".into(), perm })
-        .await
-        .expect("granted");
-    auth.auth_enable(pb::AuthEnableRequest {}).await.expect("enabled");
+    let users = [("root", "secret"), ("user", "secret")];
+    enable_auth(connection.clone(), &users, Some((all().key, all().range_end))).await;
     let login = pb::AuthenticateRequest { name: "user".into(), password: "secret".into() };
     let token = auth.authenticate(login).await.expect("logged in").into_inner().token;
 
     let (mut kv, mut leases) = (KvClient::new(connection.clone()), LeaseClient::new(connection.clone()));
     let id = SMALL_LEASES[1];
     let renew = async {
-        let request = with_token(&token, stream::iter([pb::LeaseKeepAliveRequest { id }]));
+        let request = with_token(&*token, stream::iter([pb::LeaseKeepAliveRequest { id }]));
         let response = leases.lease_keep_alive(request).await?.into_inner().message().await?;
         Ok(tonic::Response::new(response.expect("a response")))
     };
     assert_eq!(cold("renewal", renew).await.ttl, 600);
-    cold("list of leases", leases.lease_leases(with_token(&token, pb::LeaseLeasesRequest {}))).await;
+    cold("list of leases", leases.lease_leases(with_token(&*token, pb::LeaseLeasesRequest {}))).await;
     for prefix in PREFIXES {
         let attach = pb::PutRequest { lease: id, ..put(key(prefix, 9)) };
-        cold("put with a lease", kv.put(with_token(&token, attach))).await;
+        cold("put with a lease", kv.put(with_token(&*token, attach))).await;
     }
-    let revoke = leases.lease_revoke(with_token(&token, pb::LeaseRevokeRequest { id }));
+    let revoke = leases.lease_revoke(with_token(&*token, pb::LeaseRevokeRequest { id }));
     let revision = cold("revocation by a user", revoke).await.header.expect("a header").revision;
     (token, revision)
-}
-
-fn with_token<T>(token: &str, message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.metadata_mut().insert("token", token.parse().expect("a token"));
-    request
 }

@@ -5,11 +5,10 @@ mod common;
 
 use bytes::Bytes;
 use common::clients::etcdserverpb::kv_client::KvClient;
-use common::clients::etcdserverpb::watch_client::WatchClient;
+use common::kv::{deletion, open_watch, watch_of};
 use common::{Connection, resident_bytes, served, soon};
 use http_body_util::BodyExt as _;
 use server::pb::etcdserverpb as pb;
-use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::body::Body;
 use tower::Service as _;
 
@@ -114,22 +113,12 @@ fn a_watcher_of_a_large_deletion_gets_one_answer_that_is_whole() {
         let connection = Connection::new(running.client).await;
         let mut kv = KvClient::new(connection.clone());
         fill(&mut kv).await;
-        let mut watches = WatchClient::new(connection).max_decoding_message_size(usize::MAX);
-        let (requests, queue) = tokio::sync::mpsc::unbounded_channel();
-        let create = pb::WatchCreateRequest {
-            key: Bytes::from("k"),
-            range_end: Bytes::from("l"),
-            prev_kv: true,
-            ..Default::default()
-        };
-        let create = pb::watch_request::RequestUnion::CreateRequest(create);
-        requests.send(pb::WatchRequest { request_union: Some(create) }).expect("begun");
-        let answers = soon(watches.watch(UnboundedReceiverStream::new(queue))).await.expect("begun");
-        let mut answers = answers.into_inner();
-        assert!(soon(answers.message()).await.expect("a stream").expect("an answer").created);
-        let delete =
-            pb::DeleteRangeRequest { key: Bytes::from("k"), range_end: Bytes::from("l"), prev_kv: false };
-        assert_eq!(soon(kv.delete_range(delete)).await.expect("deleted").into_inner().deleted, KEYS as i64);
+        let create = pb::WatchCreateRequest { prev_kv: true, ..watch_of("k", "l") };
+        let mut answers = open_watch(&connection, create).await;
+        assert_eq!(
+            soon(kv.delete_range(deletion("k", "l"))).await.expect("deleted").into_inner().deleted,
+            KEYS as i64
+        );
         let put = pb::PutRequest { key: Bytes::from("k"), ..Default::default() };
         soon(kv.put(put)).await.expect("written");
         let told = soon(answers.message()).await.expect("a stream").expect("an answer");

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::clients::etcdserverpb::kv_client::KvClient;
+use common::kv::{watch_of, watch_request};
 use common::{Connection, page, resident_bytes, served, soon};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use prost::Message;
-use server::pb::etcdserverpb::watch_request::RequestUnion;
 use server::pb::etcdserverpb::{self as pb, request_op};
 use tokio_stream::StreamExt as _;
 use tonic::Status;
@@ -34,14 +34,7 @@ fn all() -> pb::RangeRequest {
 /// Each kind of call, with the bytes that its client sends. All but the last two are left unfinished.
 fn kinds() -> Vec<(&'static str, Vec<u8>)> {
     let watch = |key: &'static str, start_revision| {
-        let create = pb::WatchCreateRequest {
-            key: Bytes::from(key),
-            range_end: Bytes::from("l"),
-            start_revision,
-            prev_kv: true,
-            ..Default::default()
-        };
-        framed(&pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) })
+        framed(&watch_request(pb::WatchCreateRequest { start_revision, prev_kv: true, ..watch_of(key, "l") }))
     };
     let value = Bytes::from(vec![b'v'; 10_000]);
     let put = framed(&pb::PutRequest { key: Bytes::from("half"), value, ..Default::default() });

@@ -13,7 +13,7 @@ use prost_types::FileDescriptorSet;
 use server::auth::AuthSettings;
 use server::auth::jwt::{Jwt, JwtSettings};
 use server::pb::authpb::{Permission, UserAddOptions, permission::Type};
-use server::pb::etcdserverpb::{self as pb, compare, request_op, watch_request};
+use server::pb::etcdserverpb::{self as pb, compare, request_op};
 use server::pb::keelsonpb as groups;
 use server::pb::v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest};
 use server::pb::v3lockpb::{LockRequest, UnlockRequest};
@@ -21,12 +21,13 @@ use server::serve::Server;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
+use crate::common::auth::with_token;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
-use crate::common::kv::{put_op, put_request};
+use crate::common::kv::{deletion, grant, op, put_op, put_request, range, watch_of, watch_request};
 use crate::common::{Connection, RawCodec, Running, served_with, settings, soon};
 
 /// The server's wall clock in milliseconds, for tests of token expiry.
@@ -59,10 +60,7 @@ async fn call(
 ) -> Result<Bytes, Status> {
     let mut client = tonic::client::Grpc::new(connection.clone());
     client.ready().await.expect("connected");
-    let mut request = Request::new(tokio_stream::once(Bytes::from(message)));
-    if let Some(token) = token {
-        request.metadata_mut().insert("token", token.parse().expect("text"));
-    }
+    let request = with_token(token, tokio_stream::once(Bytes::from(message)));
     let path = http::uri::PathAndQuery::from_static(path);
     let mut answers = soon(client.streaming(request, path, RawCodec)).await?.into_inner();
     Ok(soon(answers.message()).await?.unwrap_or_default())
@@ -137,18 +135,6 @@ fn new_password(name: &str, password: &str) -> pb::AuthUserChangePasswordRequest
     }
 }
 
-fn range(key: &'static str, end: &'static str) -> pb::RangeRequest {
-    pb::RangeRequest { key: key.into(), range_end: end.into(), ..Default::default() }
-}
-
-fn delete(key: &'static str, end: &'static str) -> pb::DeleteRangeRequest {
-    pb::DeleteRangeRequest { key: key.into(), range_end: end.into(), prev_kv: false }
-}
-
-fn op(request: request_op::Request) -> pb::RequestOp {
-    pb::RequestOp { request: Some(request) }
-}
-
 /// A transaction with this success branch, and a comparison of `key` that always fails.
 fn txn(key: &'static str, success: Vec<pb::RequestOp>) -> pb::TxnRequest {
     let target_union = Some(compare::TargetUnion::Version(-1));
@@ -157,8 +143,7 @@ fn txn(key: &'static str, success: Vec<pb::RequestOp>) -> pb::TxnRequest {
 }
 
 fn watch(key: &'static str, end: &'static str) -> pb::WatchRequest {
-    let create = pb::WatchCreateRequest { key: key.into(), range_end: end.into(), ..Default::default() };
-    pb::WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) }
+    watch_request(watch_of(key, end))
 }
 
 /// The users other than root who may make a call.
@@ -257,10 +242,10 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
         "KV/Put", lease("own/l", 1), &["owner", "writer"], "on a lease with keys of theirs";
         "KV/Put", lease("own/a", 2), NOBODY, "on a lease with others' keys";
         "KV/Put", lease("own/b", 3), &["owner", "writer"], "on a lease without any";
-        "KV/DeleteRange", delete("own/x", ""), &["owner", "writer"], "a key";
-        "KV/DeleteRange", delete("own/x", "own/z"), &["owner", "writer"], "an interval";
-        "KV/DeleteRange", delete("own/x", "\0"), NOBODY, "from a key on";
-        "KV/DeleteRange", pb::DeleteRangeRequest { prev_kv: true, ..delete("own/x", "own/z") },
+        "KV/DeleteRange", deletion("own/x", ""), &["owner", "writer"], "a key";
+        "KV/DeleteRange", deletion("own/x", "own/z"), &["owner", "writer"], "an interval";
+        "KV/DeleteRange", deletion("own/x", "\0"), NOBODY, "from a key on";
+        "KV/DeleteRange", pb::DeleteRangeRequest { prev_kv: true, ..deletion("own/x", "own/z") },
             &["owner"], "who sees the old values reads";
         "KV/Txn", pb::TxnRequest::default(), ANYBODY, "nothing";
         "KV/Txn", txn("own/a", vec![]), &["owner", "reader"], "a compare reads";
@@ -270,8 +255,8 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
         "KV/Txn", txn("own/a", vec![put_op("own/a", "")]), &["owner"], "a put";
         "KV/Txn", txn("own/a", vec![put_op("foreign/a", "")]), NOBODY, "one that will not run";
         "KV/Txn", txn("own/a", vec![op(RequestPut(lease("own/a", 2)))]), NOBODY, "on a lease with others' keys";
-        "KV/Txn", txn("own/a", vec![op(RequestDeleteRange(delete("own/x", "")))]), &["owner"], "a deletion";
-        "KV/Txn", txn("own/a", vec![op(RequestDeleteRange(delete("own/x", "\0")))]), NOBODY, "of too much";
+        "KV/Txn", txn("own/a", vec![op(RequestDeleteRange(deletion("own/x", "")))]), &["owner"], "a deletion";
+        "KV/Txn", txn("own/a", vec![op(RequestDeleteRange(deletion("own/x", "\0")))]), NOBODY, "of too much";
         "KV/Txn", pb::TxnRequest { failure: vec![put_op("own/a", "")], ..Default::default() },
             &["owner", "writer"], "the other branch";
         "KV/Txn", pb::TxnRequest { failure: vec![put_op("foreign/a", "")], ..Default::default() },
@@ -357,8 +342,7 @@ fn every_method_looks_at_who_calls() {
         async |running| {
             let connection = Connection::new(running.client).await;
             for (id, key) in [(1, Some("own/l")), (2, Some("foreign/l")), (3, None), (4, None)] {
-                let grant = pb::LeaseGrantRequest { ttl: 3600, id };
-                soon(LeaseClient::new(connection.clone()).lease_grant(grant)).await.expect("granted");
+                grant(&connection, id, 3600).await;
                 if let Some(key) = key {
                     let put = pb::PutRequest { lease: id, ..put_request(key, "") };
                     soon(KvClient::new(connection.clone()).put(put)).await.expect("put");

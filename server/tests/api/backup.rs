@@ -16,8 +16,8 @@ use server::serve::Settings;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::kv::{put, put_leased};
-use crate::common::{Connection, Running, served_with, settings, soon, until};
+use crate::common::kv::{deletion, put, put_leased, range};
+use crate::common::{Connection, Running, block_on, connect, served_with, settings, soon, until};
 
 fn now_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
@@ -39,14 +39,9 @@ fn served(test: impl AsyncFnOnce(&mut Running)) {
     served_with(small(dir.path()), dir, test);
 }
 
-async fn client(running: &Running) -> Client {
-    let endpoints = vec![running.client.to_string()];
-    Client::connect(&ClientOptions { endpoints, ..ClientOptions::default() }).await.expect("connected")
-}
-
 async fn backup(running: &Running, folder: &Path) -> Saved {
     let mut catalogue = Catalogue::open(folder).expect("a folder");
-    let client = client(running).await;
+    let client = connect(running.client).await;
     soon(save(&client, &mut catalogue, None, &mut |_| ())).await.expect("saved")
 }
 
@@ -213,7 +208,7 @@ fn a_backup_that_was_cut_off_is_none_and_the_next_one_goes_on() {
         grant(running).await;
         write(running, 600).await;
         let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
-        let client = client(running).await;
+        let client = connect(running.client).await;
         let (halfway, is_halfway) = tokio::sync::oneshot::channel();
         let mut halfway = Some(halfway);
         let mut told = |at: server::backup::Progress| {
@@ -303,7 +298,7 @@ fn a_revision_is_that_of_the_time_since_the_last_restore() {
         }
         backup(running, folder.path()).await;
         put(&running.client, "own/k", "new8").await;
-        let client = client(running).await;
+        let client = connect(running.client).await;
         for (at, want, why) in [
             (At::Revision(3), Ok("old3"), "both pasts have it"),
             (At::Revision(5), Ok("new5"), "another one had that number before"),
@@ -358,9 +353,8 @@ fn a_moment_that_was_restored_twice_has_two_futures() {
 
 /// All keys that begin with `own/`, with value and lease.
 async fn own(running: &Running) -> Vec<(String, String, i64)> {
-    let all = pb::RangeRequest { key: "own/".into(), range_end: "own0".into(), ..Default::default() };
     let mut kv = KvClient::new(Connection::new(running.client).await);
-    let found = kv.range(all).await.expect("read").into_inner().kvs;
+    let found = kv.range(range("own/", "own0")).await.expect("read").into_inner().kvs;
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("text");
     found.into_iter().map(|pair| (text(&pair.key), text(&pair.value), pair.lease)).collect()
 }
@@ -402,10 +396,12 @@ fn keys_go_back_into_a_store_that_serves_but_not_over_somebody_elses_change() {
         for key in ["other", "own/changed", "own/contested", "own/new"] {
             put_leased(&address, key, "new", 7).await;
         }
-        let delete = pb::DeleteRangeRequest { key: "own/gone".into(), ..Default::default() };
-        KvClient::new(Connection::new(address).await).delete_range(delete).await.expect("deleted");
+        KvClient::new(Connection::new(address).await)
+            .delete_range(deletion("own/gone", ""))
+            .await
+            .expect("deleted");
         let before = own(running).await;
-        let client = client(running).await;
+        let client = connect(running.client).await;
 
         let mut dry_run = plan(&client, folder.path(), b"own/", At::Newest, true).await.expect("planned");
         let outcome = dry_run.dry_run(ExpiredKeys::Skip, &mut |_| ()).await.expect("listed");
@@ -448,7 +444,7 @@ fn keys_whose_lease_is_gone_are_skipped_and_listed() {
     ] {
         let folder = tempfile::tempdir().expect("a directory");
         served(async |running| {
-            let (address, client) = (running.client, client(running).await);
+            let (address, client) = (running.client, connect(running.client).await);
             for id in [7, 8, 9] {
                 client.lease().lease_grant(pb::LeaseGrantRequest { ttl: 1234, id }).await.expect("granted");
             }
@@ -458,9 +454,7 @@ fn keys_whose_lease_is_gone_are_skipped_and_listed() {
             // The value is so large that it has a transaction of its own.
             put_leased(&address, "own/early", "x".repeat(1 << 20), 9).await;
             backup(running, folder.path()).await;
-            let all =
-                pb::DeleteRangeRequest { key: "own/".into(), range_end: "own0".into(), ..Default::default() };
-            client.kv().delete_range(all).await.expect("deleted");
+            client.kv().delete_range(deletion("own/", "own0")).await.expect("deleted");
             revoke(address, 8).await;
             put_leased(&address, "own/taken", "new", 7).await;
 
@@ -472,8 +466,7 @@ fn keys_whose_lease_is_gone_are_skipped_and_listed() {
             let mut each = |change: &Change| {
                 if change.key() == "own/early" {
                     let other = std::thread::spawn(move || {
-                        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                        runtime.expect("a runtime").block_on(revoke(address, 9));
+                        block_on(revoke(address, 9));
                     });
                     other.join().expect("revoked");
                 }
@@ -497,7 +490,7 @@ fn an_undo_leaves_keys_that_were_deleted_long_before() {
         (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
     let wall_clock = || now_ms() - BEHIND_MS.load(Ordering::Relaxed);
     served_with(Settings { wall_clock, ..small(dir.path()) }, dir, async |running| {
-        let client = client(running).await;
+        let client = connect(running.client).await;
         for (key, minutes_ago) in [("own/a", 60), ("own/b", 6), ("own/c", 4), ("own/d", 0)] {
             BEHIND_MS.store(minutes_ago * 60_000, Ordering::Relaxed);
             put(&running.client, key, "v").await;
@@ -644,7 +637,7 @@ fn large_values_go_back_too() {
         for key in ["own/a", "own/b", "own/c"] {
             put(&running.client, key, "new").await;
         }
-        let client = client(running).await;
+        let client = connect(running.client).await;
         apply(plan(&client, folder.path(), b"own/", At::Newest, false).await).await;
         assert!(own(running).await.iter().all(|(_, value, _)| *value == old));
     });
@@ -669,7 +662,7 @@ fn one_backup_that_cannot_be_read_does_not_keep_anybody_from_the_others() {
             restore_unbumped(folder.path(), At::Newest, &small(dir.path())).expect_err("is it the newest?");
         assert!(error.to_string().contains("is corrupt"), "{error}");
         restore_unbumped(folder.path(), At::Revision(11), &small(dir.path())).expect("the first one has it");
-        let (client, mut how) = (client(running).await, server::backup::SaveOptions::default());
+        let (client, mut how) = (connect(running.client).await, server::backup::SaveOptions::default());
         for allows_stale in [false, true] {
             how.allows_stale = allows_stale;
             let (options, mut catalogue) =
@@ -718,7 +711,7 @@ fn a_clock_that_was_ahead_never_selects_the_wrong_revision() {
             until(async || now_ms() > time_ms).await;
         }
         backup(running, folder.path()).await;
-        let client = client(running).await;
+        let client = connect(running.client).await;
         for (time_ms, want) in [(times[2], "revisions 2 to 4"), (times[2], "revision 4 was the newest")] {
             let error = plan(&client, folder.path(), b"k", At::Time(time_ms), false).await.expect_err(want);
             assert!(error.to_string().contains(want), "{want}: {error}");

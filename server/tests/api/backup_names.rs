@@ -7,13 +7,13 @@ use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
 use server::backup::{Catalogue, SaveOptions, save_cluster};
-use server::client::{Client, ClientOptions};
+use server::client::ClientOptions;
 use server::pb::keelsonpb as pb;
 use server::pb::keelsonpb::backups_server::{Backups, BackupsServer};
 use tokio::net::TcpListener;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::common::soon;
+use crate::common::{connect, soon};
 
 const DATA: &[u8] = b"overwritten";
 
@@ -39,14 +39,13 @@ impl Backups for Mock {
 /// The error of a backup into `directory` from an endpoint that lists `file`.
 async fn rejected(directory: &Path, file: pb::CheckpointFile) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let endpoints = vec![listener.local_addr().expect("an address").to_string()];
+    let address = listener.local_addr().expect("an address");
     tokio::spawn(async move {
         let (socket, _) = listener.accept().await.expect("a client");
         let service = TowerToHyperService::new(BackupsServer::new(Mock(file)));
         http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(socket), service).await
     });
-    let client =
-        Client::connect(&ClientOptions { endpoints, ..ClientOptions::default() }).await.expect("connected");
+    let client = connect(address).await;
     let mut catalogue = Catalogue::open(directory).expect("a directory");
     // The mock reports no quorum.
     let how = SaveOptions { allows_stale: true, ..Default::default() };

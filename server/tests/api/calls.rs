@@ -4,10 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use server::pb::etcdserverpb::watch_request::RequestUnion;
-use server::pb::etcdserverpb::{
-    LeaseKeepAliveRequest, RangeRequest, TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
-};
+use server::pb::etcdserverpb::{LeaseKeepAliveRequest, TxnRequest, WatchRequest, WatchResponse};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -18,13 +15,8 @@ use tonic::{Code, Request, Streaming};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
-use crate::common::kv::put_request;
+use crate::common::kv::{put_request, range, watch_of, watch_request};
 use crate::common::{Connection, Running, page, served, soon};
-
-fn range(key: &str, range_end: &str) -> RangeRequest {
-    let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
-    RangeRequest { key: bytes(key), range_end: bytes(range_end), ..Default::default() }
-}
 
 /// A watch stream, which stays open until its request sender is dropped.
 struct Watching {
@@ -35,13 +27,7 @@ struct Watching {
 /// Watches the keys from `key` on.
 async fn watch(client: &mut WatchClient<Connection>, key: &str) -> Watching {
     let (requests, queue) = mpsc::unbounded_channel();
-    let create = WatchCreateRequest {
-        key: Bytes::copy_from_slice(key.as_bytes()),
-        range_end: Bytes::from_static(b"\0"),
-        ..Default::default()
-    };
-    let request_union = Some(RequestUnion::CreateRequest(create));
-    requests.send(WatchRequest { request_union }).expect("the queue is open");
+    requests.send(watch_request(watch_of(key, "\0"))).expect("the queue is open");
     let answers = soon(client.watch(UnboundedReceiverStream::new(queue))).await.expect("begun").into_inner();
     let mut watching = Watching { _requests: requests, answers };
     assert!(watching.next().await.created);
@@ -110,9 +96,7 @@ fn calls_end_at_the_clients_deadline() {
         }
         let mut watches = WatchClient::new(connection.clone());
         let (requests, queue) = mpsc::unbounded_channel();
-        let create = WatchCreateRequest { key: Bytes::from("a"), ..Default::default() };
-        let request_union = Some(RequestUnion::CreateRequest(create));
-        requests.send(WatchRequest { request_union }).expect("the queue is open");
+        requests.send(watch_request(watch_of("a", ""))).expect("the queue is open");
         let mut request = Request::new(UnboundedReceiverStream::new(queue));
         request.metadata_mut().insert("grpc-timeout", "500m".parse().expect("text"));
         let mut answers = watches.watch(request).await.expect("begun").into_inner();

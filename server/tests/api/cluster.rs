@@ -14,22 +14,22 @@ use server::pb::etcdserverpb::{
     AuthStatusRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest, CompactionRequest,
     HashKvRequest, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
     MoveLeaderRequest, PutRequest, RangeRequest, RequestOp, StatusRequest, StatusResponse, TxnRequest,
-    WatchCreateRequest, WatchRequest, request_op, watch_request,
+    request_op,
 };
 use server::serve::{Server, Settings};
-use tokio::runtime::Runtime;
 use tonic::Code;
 
+use crate::common::auth::with_token;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::put;
+use crate::common::kv::{put, watch_of, watch_request};
 use crate::common::program::port;
 use crate::common::scrape::{QUERIES, QUERIES_OF_SEVERAL, Scrape, selectors, traffic};
-use crate::common::{Connection, page, soon, until};
+use crate::common::{Connection, page, runtime, soon, until};
 
 /// Starts members together: none of them is ready alone.
 fn start(settings: Vec<Settings>) -> Vec<Server> {
@@ -64,8 +64,7 @@ fn three_members_serve_and_go_on_without_one() {
     let hosts = Hosts::with_topology("");
     let mut servers: Vec<Option<Server>> =
         start((0..3).map(|n| hosts.settings(n, 3, "")).collect()).into_iter().map(Some).collect();
-    let runtime: Runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = runtime();
     let leader = runtime.block_on(async {
         put_and_get(&hosts, &[0, 1, 2], "first").await;
         for n in 0..3 {
@@ -130,7 +129,7 @@ fn every_panel_has_its_series() {
     let hosts = Hosts::with_topology("");
     let member = |n| hosts.settings(n, 3, "--metrics=extensive");
     let servers = start((0..3).map(member).collect());
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = runtime();
     runtime.block_on(async {
         let address = |n: usize| hosts.address(n);
         traffic(address(0), address(0)).await;
@@ -173,7 +172,7 @@ fn every_panel_has_its_series() {
 fn a_new_cluster_is_made_of_one_member_that_has_data() {
     let hosts = Hosts::with_topology("");
     let settings = |n| hosts.settings(n, 3, "--force-new-cluster");
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = runtime();
     // On empty directories the flag has no effect, and the members bootstrap as usual.
     for (started, up) in [(vec![0, 1, 2], vec!["m0", "m1", "m2"]), (vec![1], vec!["m1"])] {
         let servers = start(started.iter().copied().map(settings).collect());
@@ -200,7 +199,7 @@ fn members_come_and_go_by_etcds_commands() {
         hosts.settings(n, members, &format!("--initial-cluster-state={state} --strict-reconfig-check=false"))
     };
     let mut servers = start(vec![settings(1, 0, "new")]);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = runtime();
     let cluster = async |n: usize| ClusterClient::new(hosts.connect(n).await);
     let add = |n: usize, is_learner| MemberAddRequest { peer_ur_ls: vec![hosts.peer_url(n)], is_learner };
     let refused = Server::start(settings(2, 1, "existing")).expect_err("nobody knows it");
@@ -292,7 +291,7 @@ fn with_leader<T>(message: T) -> tonic::Request<T> {
 fn members_agree_on_what_was_refused_and_one_that_is_left_says_so() {
     let hosts = Hosts::with_topology("");
     let mut servers = start((0..3).map(|n| hosts.settings(n, 3, "")).collect());
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = runtime();
     let connect = async |n: usize| hosts.connect(n).await;
 
     // A transaction with a put and a failing range must have no effect on any member.
@@ -331,9 +330,7 @@ fn members_agree_on_what_was_refused_and_one_that_is_left_says_so() {
 
     // Without a leader, requests that require one fail. Others wait, or are served from local data.
     let mut watching = runtime.block_on(async {
-        let create = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
-        let create = watch_request::RequestUnion::CreateRequest(create);
-        let requests = futures_util::stream::iter([WatchRequest { request_union: Some(create) }])
+        let requests = futures_util::stream::iter([watch_request(watch_of("k", ""))])
             .chain(futures_util::stream::pending());
         let mut watching = soon(WatchClient::new(connect(2).await).watch(with_leader(requests)))
             .await
@@ -370,7 +367,7 @@ fn users_are_the_same_at_every_member() {
     let auth = AuthSettings { bcrypt_cost: 4, ..AuthSettings::default() };
     let settings = |n| Settings { auth: auth.clone(), ..hosts.settings(n, 3, "") };
     let servers = start((0..3).map(settings).collect());
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = runtime();
     let connect = async |n: usize| hosts.connect(n).await;
     runtime.block_on(async {
         let mut members = Vec::new();
@@ -397,10 +394,10 @@ fn users_are_the_same_at_every_member() {
             let key = bytes::Bytes::from("k");
             let refused = if writes {
                 let put = PutRequest { key, ..PutRequest::default() };
-                soon(kv.put(by(token, put))).await.err()
+                soon(kv.put(with_token(token, put))).await.err()
             } else {
                 let range = RangeRequest { key, ..RangeRequest::default() };
-                soon(kv.range(by(token, range))).await.err()
+                soon(kv.range(with_token(token, range))).await.err()
             };
             refused.map(|status| status.code())
         };
@@ -417,7 +414,7 @@ fn users_are_the_same_at_every_member() {
             }
             let (name, perm) = ("bob".to_owned(), Some(permission.clone()));
             let grant = AuthRoleGrantPermissionRequest { name, perm };
-            soon(member.role_grant_permission(by(root, grant))).await.expect("granted");
+            soon(member.role_grant_permission(with_token(root, grant))).await.expect("granted");
             for n in 0..3 {
                 for writes in [true, false] {
                     assert_eq!(refusal(n, bob, writes).await, None, "at once, at {n}: {writes}");
@@ -428,7 +425,7 @@ fn users_are_the_same_at_every_member() {
                 key: "k".into(),
                 ..AuthRoleRevokePermissionRequest::default()
             };
-            soon(member.role_revoke_permission(by(root, revoke))).await.expect("revoked");
+            soon(member.role_revoke_permission(with_token(root, revoke))).await.expect("revoked");
         }
     });
     drop(runtime);
@@ -440,22 +437,12 @@ fn users_are_the_same_at_every_member() {
     }
 }
 
-fn by<T>(token: Option<&str>, message: T) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(message);
-    if let Some(token) = token {
-        request.metadata_mut().insert("token", token.parse().expect("text"));
-    }
-    request
-}
-
 #[test]
 fn members_found_a_cluster_only_with_the_same_data() {
     let folder = tempfile::tempdir().expect("a directory");
     crate::common::served(async |running| {
         let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
-        let endpoints = vec![running.client.to_string()];
-        let client = ClientOptions { endpoints, ..ClientOptions::default() };
-        let client = Client::connect(&client).await.expect("connected");
+        let client = crate::common::connect(running.client).await;
         soon(save(&client, &mut catalogue, None, &mut |_| ())).await.expect("saved");
     });
     let hosts = Hosts::with_topology("");
@@ -475,7 +462,7 @@ fn members_found_a_cluster_only_with_the_same_data() {
         let settings = member(0);
         let first = scope.spawn(|| Server::start(settings));
         let peer = hosts.peer_address(0);
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let runtime = runtime();
         runtime.block_on(until(async || tokio::net::TcpStream::connect(peer).await.is_ok()));
         runtime.block_on(soon(page(peer, "GET", "/members")));
         let error = Server::start(member(1)).expect_err("it has no data").to_string();
@@ -498,7 +485,7 @@ fn a_command_asks_a_member_that_has_a_leader() {
         gone.stop();
         gone.wait().expect("it ends well");
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = runtime();
     runtime.block_on(async {
         until(async || status(hosts.address(0)).await.leader == 0).await;
         let at = |hosts: &Hosts| hosts.address(0).to_string();
@@ -520,7 +507,7 @@ fn what_the_last_member_has_is_saved_without_the_others() {
     let folder = tempfile::tempdir().expect("a directory");
     let (hosts, free) = (Hosts::with_topology(""), Hosts::with_topology(""));
     let mut servers = start((0..3).map(|n| hosts.settings(n, 3, "")).collect());
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = runtime();
     runtime.block_on(put_and_get(&hosts, &[0], "last"));
     let last = servers.remove(0);
     for gone in servers {

@@ -8,6 +8,7 @@ use server::pb::mvccpb::KeyValue;
 use crate::common::bolt::{items, number};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::kv::range;
 use crate::common::{Connection, served_with, settings, soon};
 
 #[test]
@@ -36,8 +37,7 @@ fn lists_and_snapshots_have_the_original_values_in_order() {
             });
         }
         for (limit, rows) in [(0, 300), (3, 3), (70, 70), (299, 299)] {
-            let request =
-                pb::RangeRequest { key: "k".into(), range_end: "l".into(), limit, ..Default::default() };
+            let request = pb::RangeRequest { limit, ..range("k", "l") };
             let unary = kv.range(request.clone()).await.expect("a list").into_inner();
             assert!(unary.kvs == want[..rows], "limit {limit}");
             assert_eq!((unary.count, unary.more), (300, rows < 300));

@@ -18,17 +18,13 @@ use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
-use crate::common::kv::{put_op, put_request};
+use crate::common::kv::{deletion, op, put_op, put_request};
 use crate::common::{Connection, LARGEST, RawCodec, Running, page, served, served_with, settings, soon};
 
 type Kv = KvClient<Connection>;
 
 fn get(key: &'static str) -> pb::RangeRequest {
     pb::RangeRequest { key: Bytes::from(key), ..Default::default() }
-}
-
-fn op(request: request_op::Request) -> pb::RequestOp {
-    pb::RequestOp { request: Some(request) }
 }
 
 /// The value of the only key in a response.
@@ -416,7 +412,7 @@ fn a_watch_tells_what_was_and_what_comes() {
         let past = watching.next().await.expect("an answer");
         assert_eq!(past.events.len(), 1, "what was");
         kv.put(put_request("a", "2")).await.expect("written");
-        let all_a = pb::DeleteRangeRequest { key: Bytes::from("a"), ..Default::default() };
+        let all_a = deletion("a", "");
         kv.delete_range(all_a).await.expect("deleted");
         let mut events = Vec::new();
         while events.len() < 2 {

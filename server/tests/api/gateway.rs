@@ -17,14 +17,12 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::{Message, client::IntoClientRequest as _};
 
-use crate::common::{served, soon};
+use crate::common::{block_on, served, soon};
 
 fn with_gateway(test: impl AsyncFnOnce(SocketAddr)) {
     match std::env::var("GATEWAY") {
         Ok(address) => {
-            let runtime =
-                tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-            runtime.block_on(test(address.parse().expect("HOST:PORT")));
+            block_on(test(address.parse().expect("HOST:PORT")));
         }
         Err(_) => served(async |running| test(running.client).await),
     }

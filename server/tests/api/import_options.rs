@@ -14,8 +14,7 @@ use tempfile::TempDir;
 use crate::common::bolt::{PAGE_BYTES, number, saved, seen};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
-use crate::common::clients::etcdserverpb::watch_client::WatchClient;
-use crate::common::kv::{put, put_leased};
+use crate::common::kv::{grant, open_watch, put, put_leased, range, watch_of};
 use crate::common::{Connection, served, served_with, settings, soon};
 
 /// A snapshot with `k02` to `k50`, each put at the revision in its name and compacted at 20, and what clients
@@ -24,8 +23,7 @@ fn example() -> (Vec<u8>, Vec<String>) {
     let mut example = None;
     served(async |running| {
         let connection = Connection::new(running.client).await;
-        let grant = pb::LeaseGrantRequest { ttl: 1000, id: 7 };
-        LeaseClient::new(connection.clone()).lease_grant(grant).await.unwrap();
+        grant(&connection, 7, 1000).await;
         for revision in 2..=50 {
             let key = format!("k{revision:02}");
             put_leased(&connection, &key, key.repeat(100), if revision == 45 { 7 } else { 0 }).await;
@@ -140,7 +138,7 @@ fn with_markers(snapshot: &[u8], revisions: &[i64]) -> Vec<u8> {
 }
 
 async fn all(connection: &Connection, revision: i64) -> Result<pb::RangeResponse, tonic::Status> {
-    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..Default::default() };
+    let all = pb::RangeRequest { revision, ..range("\0", "\0") };
     KvClient::new(connection.clone()).range(all).await.map(tonic::Response::into_inner)
 }
 
@@ -158,17 +156,8 @@ fn markers_of_earlier_bumps_are_not_keys() {
 
 /// The first response with events, or the one that cancels the watch.
 async fn watch(connection: &Connection, start_revision: i64) -> pb::WatchResponse {
-    use futures_util::{StreamExt as _, stream};
-    let create = pb::WatchCreateRequest {
-        key: "\0".into(),
-        range_end: "\0".into(),
-        start_revision,
-        ..Default::default()
-    };
-    let create =
-        pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
-    let requests = stream::iter([create]).chain(stream::pending());
-    let mut responses = WatchClient::new(connection.clone()).watch(requests).await.unwrap().into_inner();
+    let mut responses =
+        open_watch(connection, pb::WatchCreateRequest { start_revision, ..watch_of("\0", "\0") }).await;
     loop {
         let response = soon(responses.message()).await.unwrap().unwrap();
         if response.canceled || !response.events.is_empty() {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use server::pb::etcdserverpb::{
     MemberListRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest,
-    request_op, watch_request,
+    request_op,
 };
 use server::serve::Server;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -18,8 +18,8 @@ use tonic::Status;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
-use crate::common::kv::{put_op, put_request};
-use crate::common::{Connection, served, served_with, settings, soon};
+use crate::common::kv::{open_watch, put_op, put_request, watch_of};
+use crate::common::{Connection, runtime, served, served_with, settings, soon};
 
 #[test]
 fn streams_beyond_the_limit_wait() {
@@ -80,18 +80,8 @@ fn limits_that_are_raised_are_raised_everywhere() {
     served_with(settings, dir, async |running| {
         let connection = Connection::new(running.client).await;
         let mut kv = KvClient::new(connection.clone()).max_decoding_message_size(usize::MAX);
-        let mut client = WatchClient::new(connection).max_decoding_message_size(usize::MAX);
-        let (requests, queue) = mpsc::channel::<WatchRequest>(1);
-        let create = WatchCreateRequest {
-            key: Bytes::from("a"),
-            range_end: Bytes::from("z"),
-            prev_kv: true,
-            ..Default::default()
-        };
-        let request_union = Some(watch_request::RequestUnion::CreateRequest(create));
-        requests.send(WatchRequest { request_union }).await.expect("taken");
-        let mut told = soon(client.watch(ReceiverStream::new(queue))).await.expect("begun").into_inner();
-        assert!(soon(told.message()).await.expect("created").expect("created").created);
+        let create = WatchCreateRequest { prev_kv: true, ..watch_of("a", "z") };
+        let mut told = open_watch(&connection, create).await;
 
         let large = |len: usize| put_request("a", vec![b'v'; len]);
         kv.put(large(6 << 20)).await.expect("6 MiB");
@@ -217,7 +207,7 @@ fn the_cluster_remembers_where_peers_reach_a_member() {
     ] {
         let server = Server::start(settings).expect("it starts");
         let address = server.addresses()[0];
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let runtime = runtime();
         let members = runtime.block_on(async {
             let mut cluster = ClusterClient::new(Connection::new(address).await);
             let request = MemberListRequest { linearizable: true };

@@ -10,6 +10,7 @@ use server::pb::etcdserverpb as pb;
 use crate::common::bolt::{items, number, saved, seen};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
+use crate::common::kv::{grant, range};
 use crate::common::wal::{WalFile, name};
 use crate::common::{Connection, served, served_with, settings};
 
@@ -80,8 +81,7 @@ fn database() -> (Database, Vec<u8>) {
     served(async |running| {
         let connection = Connection::new(running.client).await;
         let mut kv = KvClient::new(connection.clone());
-        let grant = pb::LeaseGrantRequest { ttl: 1000, id: 7 };
-        LeaseClient::new(connection.clone()).lease_grant(grant).await.expect("granted");
+        grant(&connection, 7, 1000).await;
         for n in 0..50 {
             let request = put_entry(&format!("k{:02}", n % 13), if n % 5 == 0 { 7 } else { 0 });
             kv.put(request.put.expect("a put")).await.expect("put");
@@ -262,7 +262,7 @@ fn users_may_do_in_the_log_what_etcd_let_them() {
     import(folder.path(), dir.path()).expect("imported");
     served_with(settings(dir.path()), dir, async |running| {
         let mut kv = KvClient::new(Connection::new(running.client).await);
-        let new = pb::RangeRequest { key: "a".into(), range_end: "d".into(), ..Default::default() };
+        let new = range("a", "d");
         let found = kv.range(new).await.expect("authentication is off").into_inner().kvs;
         let found: Vec<_> = found.iter().map(|pair| String::from_utf8_lossy(&pair.key)).collect();
         assert_eq!(found, ["a0 nobody is root yet", "a1 bob", "a3 bob", "c2 root", "c4 anybody"]);

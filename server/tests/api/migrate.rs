@@ -22,8 +22,8 @@ use crate::common::bolt::{saved, seen};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::kv::{put, put_leased, put_op, put_request};
-use crate::common::{Connection, Running, served, served_with, settings, soon, until};
+use crate::common::kv::{deletion, grant, put, put_leased, put_op, put_request, range};
+use crate::common::{Connection, Running, block_on, served, served_with, settings, soon, until};
 
 const CONFIRMED: Cutover = Cutover { at_once: false, stop_writes: true };
 const AT_ONCE: Cutover = Cutover { at_once: true, stop_writes: true };
@@ -44,8 +44,7 @@ async fn delete(kv: &mut KvClient<Connection>, key: &'static str, range_end: &'s
 /// Writes a history with puts, a lease, a deletion and a compaction.
 async fn live(connection: &Connection) {
     let mut kv = KvClient::new(connection.clone());
-    let grant = pb::LeaseGrantRequest { ttl: 1000, id: 7 };
-    LeaseClient::new(connection.clone()).lease_grant(grant).await.expect("granted");
+    grant(connection, 7, 1000).await;
     for n in 0..60usize {
         put_leased(&kv, format!("k{:02}", n % 13), "v".repeat(n * 9), if n % 5 == 0 { 7 } else { 0 }).await;
     }
@@ -170,7 +169,7 @@ fn a_migrated_source_rejects_every_write_until_it_is_disarmed() {
 
         let client = Client::connect(&source).await.expect("connected");
         let (mut kv, mut leases) = (client.kv(), client.lease());
-        let delete = pb::DeleteRangeRequest { key: "k00".into(), ..Default::default() };
+        let delete = deletion("k00", "");
         let success = vec![pb::RequestOp { request: Some(Request::RequestDeleteRange(delete.clone())) }];
         for (what, error) in [
             ("put", kv.put(put_request("late", "v")).await.err()),
@@ -288,8 +287,7 @@ async fn disarm(client: &Client) {
 /// Runs `requests` to their end, from a callback of the migration.
 fn meanwhile(source: &ClientOptions, requests: impl AsyncFnOnce(Client) + Send) {
     let run = || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        runtime.block_on(async { requests(Client::connect(source).await.expect("connected")).await });
+        block_on(async { requests(Client::connect(source).await.expect("connected")).await });
     };
     std::thread::scope(|scope| _ = scope.spawn(run));
 }
@@ -326,7 +324,7 @@ fn a_write_to_a_writable_source_during_the_comparison_is_migrated_too() {
         let source = source(running);
         let mut told = |progress| {
             if progress == Progress::Verifying(62) {
-                let delete = pb::DeleteRangeRequest { key: "k00".into(), ..Default::default() };
+                let delete = deletion("k00", "");
                 meanwhile(&source, async |client| {
                     _ = client.kv().delete_range(delete).await.expect("deleted")
                 });
@@ -368,8 +366,8 @@ fn leases_that_end_during_the_cutover_leave_no_key_behind_and_are_no_writes() {
     });
     served_with(new, target, async |running| {
         let connection = Connection::new(running.client).await;
-        let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
-        let keys = KvClient::new(connection.clone()).range(all).await.expect("read").into_inner().kvs;
+        let keys =
+            KvClient::new(connection.clone()).range(range("\0", "\0")).await.expect("read").into_inner().kvs;
         let leases = LeaseClient::new(connection).lease_leases(pb::LeaseLeasesRequest {}).await;
         let leases =
             BTreeSet::from_iter(leases.expect("listed").into_inner().leases.iter().map(|lease| lease.id));
@@ -420,14 +418,8 @@ fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
         delete(&mut kv, "m02", "m09").await;
         leases.lease_revoke(pb::LeaseRevokeRequest { id: 8 }).await.expect("revoked");
         let op = |request| pb::RequestOp { request: Some(request) };
-        let txn = vec![
-            put_op("z", ""),
-            op(Request::RequestDeleteRange(pb::DeleteRangeRequest {
-                key: "k00".into(),
-                ..Default::default()
-            })),
-            put_op("a", ""),
-        ];
+        let txn =
+            vec![put_op("z", ""), op(Request::RequestDeleteRange(deletion("k00", ""))), put_op("a", "")];
         kv.txn(pb::TxnRequest { success: txn, ..Default::default() }).await.expect("done");
         kv.compact(pb::CompactionRequest { revision: 45, physical: true }).await.expect("compacted");
         let source = source(running);

@@ -18,6 +18,7 @@ use server::serve::{Host, Keeper, Port, ServeError, Start, Urgency, live};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::runtime::Runtime;
 
+use crate::common::kv::watch_request;
 use crate::common::{settings, soon};
 
 #[path = "../../../simtest/fuzz/mutate.rs"]
@@ -111,8 +112,7 @@ fn requests() -> Vec<(&'static str, Vec<u8>)> {
         fragment: true,
         ..Default::default()
     };
-    let watch =
-        pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
+    let watch = watch_request(create);
     vec![
         ("KV/Put", sample_put().encode_to_vec()),
         ("KV/Range", range.encode_to_vec()),

@@ -10,8 +10,7 @@ use raft::auth::{Accounts, RoleRecord};
 use raft::{GrantedLease, Identity, Import};
 use server::pb::etcdserverpb::{
     AuthRoleAddRequest, AuthRoleDeleteRequest, AuthUserAddRequest, LeaseGrantRequest, LeaseRevokeRequest,
-    PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
-    request_op, watch_request,
+    PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchResponse, request_op,
 };
 use server::pb::v3lockpb::LockRequest;
 use tonic::{Code, Request, Streaming};
@@ -21,6 +20,7 @@ use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
 use crate::common::clients::v3lockpb::lock_client::LockClient;
+use crate::common::kv::{next, watch_request};
 use crate::common::{Connection, page, served, served_with, settings, soon, topology};
 
 #[test]
@@ -70,13 +70,9 @@ async fn watches(
     create: WatchCreateRequest,
     count: usize,
 ) -> Streaming<WatchResponse> {
-    let request = WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
+    let request = watch_request(create);
     let mut client = WatchClient::new(connection.clone());
     soon(client.watch(stream::repeat(request).take(count))).await.expect("opened").into_inner()
-}
-
-async fn next(responses: &mut Streaming<WatchResponse>) -> WatchResponse {
-    soon(responses.message()).await.expect("no error").expect("a response")
 }
 
 #[test]

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use server::pb::etcdserverpb::{
-    CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
-    RangeRequest,
+    CompactionRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest,
 };
 use server::pb::v3electionpb::{
     CampaignRequest, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ResignRequest,
@@ -23,6 +22,7 @@ use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::v3electionpb::election_client::ElectionClient;
 use crate::common::clients::v3lockpb::lock_client::LockClient;
+use crate::common::kv::grant;
 use crate::common::{Connection, served, soon};
 
 /// A client for the lock, election and lease services of one server.
@@ -43,8 +43,7 @@ impl RecipeClient {
     }
 
     async fn lease(&self, id: i64, ttl: i64) {
-        let grant = LeaseGrantRequest { id, ttl };
-        soon(LeaseClient::new(self.connection.clone()).lease_grant(grant)).await.expect("granted");
+        grant(&self.connection, id, ttl).await;
     }
 
     async fn revoke(&self, id: i64) {
@@ -282,8 +281,7 @@ macro_rules! asked_of_both {
             #[ignore = "needs etcd, which ETCD names"]
             fn $part() {
                 let etcd = crate::etcd::Etcd::start(&crate::etcd::program().expect("ETCD names the program"));
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                runtime.expect("a runtime").block_on(super::$part(etcd.address));
+                crate::common::block_on(super::$part(etcd.address));
             })*
         }
     };

@@ -8,9 +8,8 @@ use sha2::{Digest as _, Sha256};
 use crate::common::bolt::{PAGE_BYTES, items, number, saved, seen};
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::kv::put_request;
+use crate::common::kv::{grant, put_request};
 use crate::common::{Connection, served, served_with, settings, soon};
 
 #[test]
@@ -102,8 +101,7 @@ fn example() -> (Vec<u8>, Vec<String>) {
     served(async |running| {
         let connection = Connection::new(running.client).await;
         let mut kv = KvClient::new(connection.clone());
-        let grant = pb::LeaseGrantRequest { ttl: 1000, id: 7 };
-        LeaseClient::new(connection.clone()).lease_grant(grant).await.expect("granted");
+        grant(&connection, 7, 1000).await;
         for n in 0..60usize {
             let key = format!("k{:02}", n % 13);
             if n % 7 == 6 {

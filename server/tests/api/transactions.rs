@@ -12,7 +12,7 @@ use server::serve::Settings;
 use tonic::transport::Channel;
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::{served_with, settings};
+use crate::common::{block_on, served_with, settings};
 
 /// Runs `test` against each kind of store.
 pub(crate) fn everywhere(test: impl AsyncFn(Client)) {
@@ -26,8 +26,7 @@ pub(crate) fn at_every_url(test: impl AsyncFn(String)) {
 /// As [`at_every_url`], with settings that `adjust` has changed.
 pub(crate) fn at_every_url_with(adjust: fn(&mut Settings), test: impl AsyncFn(String)) {
     if let Ok(url) = std::env::var("ENDPOINT") {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        return runtime.block_on(test(url));
+        return block_on(test(url));
     }
     for groups in [1, 3] {
         let dir = tempfile::tempdir().expect("a directory");

@@ -1,14 +1,17 @@
-//! Puts: as a request, as an operation of a Txn, and sent. Nothing here retries or has a deadline.
+//! Requests for keys, watches and leases, and the calls that send them. Nothing here retries.
 
 use std::net::SocketAddr;
 
+use futures_util::{StreamExt as _, stream};
 use server::client::Client;
-use server::pb::etcdserverpb::{PutRequest, PutResponse, RequestOp, request_op};
+use server::pb::etcdserverpb::{self as pb, PutRequest, PutResponse, RequestOp, request_op};
 use tonic::transport::Channel;
-use tonic::{Response, Result};
+use tonic::{Response, Result, Streaming};
 
-use super::Connection;
 use super::clients::etcdserverpb::kv_client::KvClient;
+use super::clients::etcdserverpb::lease_client::LeaseClient;
+use super::clients::etcdserverpb::watch_client::WatchClient;
+use super::{Connection, soon};
 
 pub fn put_request(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> PutRequest {
     let (key, value) = (key.as_ref().to_vec().into(), value.as_ref().to_vec().into());
@@ -16,7 +19,57 @@ pub fn put_request(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> PutRequest
 }
 
 pub fn put_op(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> RequestOp {
-    RequestOp { request: Some(request_op::Request::RequestPut(put_request(key, value))) }
+    op(request_op::Request::RequestPut(put_request(key, value)))
+}
+
+pub fn op(request: request_op::Request) -> RequestOp {
+    RequestOp { request: Some(request) }
+}
+
+pub fn range(key: &str, range_end: &str) -> pb::RangeRequest {
+    pb::RangeRequest {
+        key: key.to_owned().into(),
+        range_end: range_end.to_owned().into(),
+        ..Default::default()
+    }
+}
+
+/// A deletion of the keys of [`range`].
+pub fn deletion(key: &str, range_end: &str) -> pb::DeleteRangeRequest {
+    let pb::RangeRequest { key, range_end, .. } = range(key, range_end);
+    pb::DeleteRangeRequest { key, range_end, prev_kv: false }
+}
+
+/// A watch of the keys of [`range`].
+pub fn watch_of(key: &str, range_end: &str) -> pb::WatchCreateRequest {
+    let pb::RangeRequest { key, range_end, .. } = range(key, range_end);
+    pb::WatchCreateRequest { key, range_end, ..Default::default() }
+}
+
+pub fn watch_request(create: pb::WatchCreateRequest) -> pb::WatchRequest {
+    pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) }
+}
+
+/// Opens a stream with one watch, and waits until that is created. The requests stay open.
+pub async fn open_watch(
+    connection: &Connection,
+    create: pb::WatchCreateRequest,
+) -> Streaming<pb::WatchResponse> {
+    let requests = stream::iter([watch_request(create)]).chain(stream::pending());
+    let mut client = WatchClient::new(connection.clone()).max_decoding_message_size(usize::MAX);
+    let mut responses = soon(client.watch(requests)).await.expect("a stream").into_inner();
+    assert!(next(&mut responses).await.created);
+    responses
+}
+
+/// The next message of a stream, which must go on.
+pub async fn next<T>(responses: &mut Streaming<T>) -> T {
+    soon(responses.message()).await.expect("no error").expect("a response")
+}
+
+pub async fn grant(connection: &Connection, id: i64, ttl: i64) {
+    let request = pb::LeaseGrantRequest { id, ttl };
+    soon(LeaseClient::new(connection.clone()).lease_grant(request)).await.expect("granted");
 }
 
 /// Sends a put that must succeed, and returns its revision.

@@ -3,6 +3,7 @@
 #![allow(dead_code, unreachable_pub, reason = "each test file uses a part of this module of its own")]
 #![allow(clippy::disallowed_methods, reason = "the server runs beside the test, which waits for it")]
 
+pub mod auth;
 pub mod authority;
 pub mod bolt;
 pub mod hosts;
@@ -24,6 +25,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use server::client::{Client, ClientOptions};
 use server::config::{Allowed, ListenUrl};
 use server::http::Access;
 use server::serve::{ListenSettings, Server, Settings};
@@ -122,9 +124,7 @@ pub fn served_with(settings: Settings, dir: tempfile::TempDir, test: impl AsyncF
     let (server, peers) = topology::Peers::start(settings);
     let [client, metrics, peer] = server.addresses().try_into().expect("three listeners");
     let mut running = Running { server: Some(server), peers, client, metrics, peer, dir };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    runtime.block_on(test(&mut running));
-    drop(runtime);
+    block_on(test(&mut running));
     if let Some(server) = running.server.take() {
         end(server);
     }
@@ -286,6 +286,22 @@ pub async fn page_with(
         headers: parts.headers,
         text: String::from_utf8(text.to_vec()).expect("text"),
     }
+}
+
+/// A runtime on the current thread.
+pub fn runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime")
+}
+
+/// Runs `future` on a runtime of its own, whose tasks end with it.
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
+    runtime().block_on(future)
+}
+
+/// The client of the subcommands, connected to `address`.
+pub async fn connect(address: SocketAddr) -> Client {
+    let options = ClientOptions { endpoints: vec![address.to_string()], ..ClientOptions::default() };
+    soon(Client::connect(&options)).await.expect("connected")
 }
 
 /// Waits for `answer`, and panics after [`topology::deadline`].

@@ -5,8 +5,9 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{BufRead as _, BufReader};
+use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, ChildStderr, Command, Stdio};
+use std::process::{Child, ChildStderr, Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,19 @@ pub fn keelson(args: &[String]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_keelson"));
     command.args(args).env_clear().env("HOME", "/nonexistent").stdin(Stdio::null()).stderr(Stdio::piped());
     command
+}
+
+/// Whether a command has succeeded, and its stdout followed by its stderr.
+pub fn outcome(output: std::io::Result<Output>) -> (bool, String) {
+    let output = output.expect("it runs");
+    (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
+}
+
+/// Runs a subcommand against `endpoint`. Returns its stdout if it succeeds, and else its stderr.
+pub fn run_at(endpoint: SocketAddr, words: &[&str]) -> Result<String, String> {
+    let output = keelson(&[]).args(words).arg(format!("--endpoints={endpoint}")).output().expect("it runs");
+    let text = |bytes| String::from_utf8(bytes).expect("text");
+    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
 /// The flags for a single member whose data is under `dir`.

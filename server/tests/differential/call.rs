@@ -16,8 +16,9 @@ use prost_reflect::{
 };
 use serde_json::Value as Json;
 use tokio::net::TcpStream;
-use tonic::{Request, Status};
+use tonic::Status;
 
+use crate::common::auth::with_token;
 use crate::common::{Connection, RawCodec};
 use crate::step::Outcome;
 
@@ -126,11 +127,7 @@ impl Caller {
     async fn ask(&self, call: &Call, message: Vec<u8>) -> Result<Bytes, Status> {
         let mut client = tonic::client::Grpc::new(self.connection.clone());
         client.ready().await.expect("connected");
-        let messages = tokio_stream::once(Bytes::from(message));
-        let mut request = Request::new(messages);
-        if let Some(token) = self.token(call) {
-            request.metadata_mut().insert("token", token.parse().expect("text"));
-        }
+        let request = with_token(self.token(call), tokio_stream::once(Bytes::from(message)));
         let path = call.path.parse().expect("a path");
         let mut answers = client.streaming(request, path, RawCodec).await?.into_inner();
         Ok(answers.message().await?.unwrap_or_default())

@@ -1,18 +1,16 @@
 //! Every member counts the work that it applies, whichever member received the request.
 
-use server::client::{Client, ClientOptions};
 use server::pb::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest};
 
 use crate::common::hosts::Hosts;
 use crate::common::kv::put_leased;
 use crate::common::scrape::Scrape;
-use crate::common::{page, soon, until};
+use crate::common::{connect, page, soon, until};
 
 #[tokio::test]
 async fn every_member_counts_writes_leases_and_compactions() {
     let members = Hosts::with_topology("").found(3);
-    let options = ClientOptions { endpoints: vec![members.address(0).to_string()], ..Default::default() };
-    let client = soon(Client::connect(&options)).await.expect("connected");
+    let client = connect(members.address(0)).await;
     soon(client.lease().lease_grant(LeaseGrantRequest { id: 7, ttl: 600 })).await.expect("granted");
     soon(put_leased(&client, "a", "", 7)).await;
     soon(client.lease().lease_revoke(LeaseRevokeRequest { id: 7 })).await.expect("revoked");

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use server::pb::etcdserverpb::{
-    AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest,
-    MemberAddRequest, MemberListRequest, MemberRemoveRequest, RangeRequest,
+    AuthenticateRequest, MemberAddRequest, MemberListRequest, MemberRemoveRequest,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
+use crate::common::auth::enable_auth;
 use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::{put, try_put};
+use crate::common::kv::{put, range, try_put};
 use crate::common::program::{Lines, READY, Running, keelson, port};
 use crate::common::scrape::Scrape;
 use crate::common::{page, soon, until};
@@ -107,20 +107,7 @@ impl Cluster {
     }
 
     async fn count(&self, n: usize) -> Result<i64, tonic::Status> {
-        let all = RangeRequest { key: "a".into(), range_end: "z".into(), ..RangeRequest::default() };
-        Ok(soon(KvClient::new(self.hosts.connect(n).await).range(all)).await?.into_inner().count)
-    }
-
-    /// Adds the user root, and enables authentication.
-    async fn enable_auth(&self) {
-        let (mut auth, root) = (AuthClient::new(self.hosts.connect(0).await), || "root".to_owned());
-        let user = AuthUserAddRequest { name: root(), password: root(), ..AuthUserAddRequest::default() };
-        soon(auth.user_add(user)).await.expect("added");
-        soon(auth.role_add(AuthRoleAddRequest { name: root() })).await.expect("added");
-        soon(auth.user_grant_role(AuthUserGrantRoleRequest { user: root(), role: root() }))
-            .await
-            .expect("granted");
-        soon(auth.auth_enable(AuthEnableRequest {})).await.expect("enabled");
+        Ok(soon(KvClient::new(self.hosts.connect(n).await).range(range("a", "z"))).await?.into_inner().count)
     }
 
     async fn assert_all_have_the_keys(&self) {
@@ -147,7 +134,7 @@ async fn a_lost_member_is_replaced_under_a_new_id_with_tls_groups_and_authentica
     assert_eq!((before["m1"], before["m2"]), (after["m1"], after["m2"]));
     cluster.assert_all_have_the_keys().await;
 
-    cluster.enable_auth().await;
+    enable_auth(cluster.hosts.connect(0).await, &[("root", "root")], None).await;
     cluster.lose(0, first);
     let _first = cluster.start(0, "");
     cluster.until_ready(0).await;
@@ -191,7 +178,7 @@ async fn with_authentication_an_unlisted_member_needs_a_certificate_or_consent()
         }
         let _first = cluster.start(0, "");
         cluster.until_complete().await;
-        cluster.enable_auth().await;
+        enable_auth(cluster.hosts.connect(0).await, &[("root", "root")], None).await;
         // The third is late, which keeps no member of a running cluster from serving.
         cluster.listed = 3;
         let second = cluster.start(1, "");

@@ -13,8 +13,8 @@ use crate::backups::expect;
 use crate::common::kv::put;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::surroundings::with_open_files;
-use crate::common::{page, served_with, settings, soon, until};
-use crate::encrypted_backups::{Place, connect, hash};
+use crate::common::{connect, page, served_with, settings, soon, until};
+use crate::encrypted_backups::{Place, hash};
 
 /// Starts a single member on `data` in `place`.
 fn start(place: &Place, flags: &[&str]) -> (Running, SocketAddr) {

@@ -3,15 +3,15 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
 use server::backup::{Catalogue, save};
-use server::client::{Client, ClientOptions};
+use server::client::Client;
 use server::pb::etcdserverpb as pb;
 use server::pb::mvccpb::KeyValue;
 
 use crate::backups::expect;
 use crate::commands::run;
 use crate::common::hosts::Hosts;
-use crate::common::kv::put_leased;
-use crate::common::{page, soon, until};
+use crate::common::kv::{deletion, put_leased, range};
+use crate::common::{connect, page, soon, until};
 use crate::encrypted_backups::keygen;
 
 const ORDER: [usize; 6] = [0, 1, 2, 3, 4, 5];
@@ -33,13 +33,8 @@ fn offline(hosts: &Hosts, dir: &str, command: &str, n: usize) -> (bool, String) 
     keelson(&format!("{command} {}", hosts.flags(n, 6, "").replace("--data-dir=", &data_dir)))
 }
 
-async fn connect(hosts: &Hosts, n: usize) -> Client {
-    let options = ClientOptions { endpoints: vec![hosts.address(n).to_string()], ..ClientOptions::default() };
-    soon(Client::connect(&options)).await.unwrap()
-}
-
 async fn keys(client: &Client) -> Vec<KeyValue> {
-    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+    let all = range("\0", "\0");
     soon(client.kv().range(all)).await.unwrap().into_inner().kvs
 }
 
@@ -47,7 +42,7 @@ async fn keys(client: &Client) -> Vec<KeyValue> {
 async fn two_sets_are_backed_up_as_one_and_restored() {
     let mut hosts = Hosts::new(SETS).found(6);
     let root = hosts.root().display().to_string();
-    let client = connect(&hosts, 4).await;
+    let client = connect(hosts.address(4)).await;
     soon(client.lease().lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 600 })).await.unwrap();
     let backup = format!("backup --to {root}/backups --keep 1 --endpoints {}", hosts.address(4));
     for (written, want) in
@@ -74,8 +69,7 @@ async fn two_sets_are_backed_up_as_one_and_restored() {
     let error = soon(save(&client, &mut catalogue, None, &mut |_| ())).await.unwrap_err();
     assert!(error.to_string().contains("only the keys of replica set 1"), "{error}");
 
-    let all = pb::DeleteRangeRequest { key: "b".into(), range_end: "\0".into(), ..Default::default() };
-    soon(client.kv().delete_range(all)).await.unwrap();
+    soon(client.kv().delete_range(deletion("b", "\0"))).await.unwrap();
     let put_back = format!("restore --from {root}/backups --prefix= --endpoints {}", hosts.address(0));
     expect(keelson(&put_back), Ok("3 recreated"));
     let mut chunks = soon(client.maintenance().snapshot(pb::SnapshotRequest {})).await.unwrap().into_inner();
@@ -99,7 +93,7 @@ async fn two_sets_are_backed_up_as_one_and_restored() {
     hosts.kill(5);
     let lost = keelson(&format!("backup --to {root}/backups --endpoints {}", hosts.address(0)));
     expect(lost, Err("no member of replica set 1 responds"));
-    let survivor = connect(&hosts, 0).await;
+    let survivor = connect(hosts.address(0)).await;
     let error = soon(survivor.maintenance().snapshot(pb::SnapshotRequest {})).await.map(drop).unwrap_err();
     assert_eq!(error.code(), tonic::Code::FailedPrecondition, "etcdctl must not retry it: {error}");
     assert!(error.message().contains("replica set 1 is unavailable"), "{error}");
@@ -143,7 +137,7 @@ async fn two_sets_are_backed_up_as_one_and_restored() {
         );
     }
     start_in(&mut hosts, "restored");
-    let client = connect(&hosts, 1).await;
+    let client = connect(hosts.address(1)).await;
     assert_eq!(keys(&client).await, wanted);
     soon(client.lease().lease_revoke(pb::LeaseRevokeRequest { id: 7 })).await.unwrap();
     assert_eq!(keys(&client).await, [wanted[1].clone(), wanted[3].clone()]);

@@ -13,12 +13,11 @@ use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{any, get};
 use parking_lot::Mutex;
-use server::pb::etcdserverpb as pb;
 
 use crate::commands::{mock, run};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::put;
+use crate::common::kv::{deletion, put};
 use crate::common::program::keelson;
 use crate::common::{Connection, served, soon};
 use crate::encrypted_backups::{contains, keygen};
@@ -124,8 +123,7 @@ fn backups_go_to_s3_and_come_back() {
         expect(keelson(&backup), Err("another backup is running"));
         assert_eq!(named("LOCK"), [lock]);
 
-        let delete = pb::DeleteRangeRequest { key: "b".into(), ..Default::default() };
-        soon(KvClient::new(connection).delete_range(delete)).await.unwrap();
+        soon(KvClient::new(connection).delete_range(deletion("b", ""))).await.unwrap();
         let put_back = format!("restore --from s3://bucket/main --endpoints {} --prefix", running.client);
         expect(keelson(&format!("{put_back} b")), Ok("1 recreated"));
         expect(keelson(&format!("{put_back} /b")), Err("no key with the prefix \"/b\""));

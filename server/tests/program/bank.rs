@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use client::{Client, ClientBuilder, Error, Isolation};
-use server::pb::authpb::Permission;
 use server::pb::etcdserverpb as pb;
 
+use crate::common::auth::enable_auth;
 use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::hosts::Hosts;
@@ -63,25 +63,11 @@ impl Cluster {
     /// Gives the user `teller` access to `bank/` alone. Returns root's client.
     async fn enable_auth(&self) -> AuthClient<Connection> {
         let tls = self.ca.client(Some(&self.ca.issue("root", "127.0.0.1", |_| ())));
-        let mut auth = AuthClient::new(
-            Connection::over(tls.connect(self.hosts.address(0).port(), "h2").await.expect("connected")).await,
-        );
-        for name in ["root", "teller"] {
-            let user =
-                pb::AuthUserAddRequest { name: name.into(), password: PASSWORD.into(), ..Default::default() };
-            auth.user_add(user).await.expect("added");
-            auth.role_add(pb::AuthRoleAddRequest { name: name.into() }).await.expect("added");
-            auth.user_grant_role(pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() })
-                .await
-                .expect("granted");
-        }
-        let perm_type = server::pb::authpb::permission::Type::Readwrite.into();
-        let perm = Some(Permission { perm_type, key: "bank/".into(), range_end: "bank0".into() });
-        auth.role_grant_permission(pb::AuthRoleGrantPermissionRequest { name: "teller".into(), perm })
-            .await
-            .expect("granted");
-        auth.auth_enable(pb::AuthEnableRequest {}).await.expect("enabled");
-        auth
+        let connection =
+            Connection::over(tls.connect(self.hosts.address(0).port(), "h2").await.expect("connected")).await;
+        let users = [("root", PASSWORD), ("teller", PASSWORD)];
+        enable_auth(connection.clone(), &users, Some(("bank/".into(), "bank0".into()))).await;
+        AuthClient::new(connection)
     }
 }
 

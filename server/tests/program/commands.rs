@@ -10,12 +10,12 @@ use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 
 use crate::common::authority::Authority;
-use crate::common::program::{Running, keelson, member, port};
+use crate::common::block_on;
+use crate::common::program::{Running, keelson, member, outcome, port};
 
 /// Runs the binary to its end; returns whether it succeeded, and all its output.
 pub(crate) fn run(args: &[&str], variables: &[(&str, &str)]) -> (bool, String) {
-    let output = keelson(&[]).args(args).envs(variables.iter().copied()).output().expect("it runs");
-    (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
+    outcome(keelson(&[]).args(args).envs(variables.iter().copied()).output())
 }
 
 /// Serves `router` over HTTP/1.1 and HTTP/2 until the tests end.
@@ -25,8 +25,7 @@ pub(crate) fn mock(router: Router) -> u16 {
     listener.set_nonblocking(true).expect("a socket");
     let port = listener.local_addr().expect("bound").port();
     std::thread::spawn(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        runtime.block_on(async {
+        block_on(async {
             let listener = tokio::net::TcpListener::from_std(listener).expect("a socket");
             while let Ok((stream, _)) = listener.accept().await {
                 let service = TowerToHyperService::new(router.clone());

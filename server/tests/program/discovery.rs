@@ -9,7 +9,7 @@ use server::pb::etcdserverpb::MemberListRequest;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::put;
-use crate::common::{served, soon};
+use crate::common::{block_on, served, soon};
 
 async fn find_each_other(registry: SocketAddr) {
     // The members know only the registry's address.
@@ -36,9 +36,7 @@ async fn find_each_other(registry: SocketAddr) {
 fn members_find_each_other_by_a_registry() {
     match std::env::var("REGISTRY") {
         Ok(address) => {
-            let runtime =
-                tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-            runtime.block_on(find_each_other(address.parse().expect("HOST:PORT")));
+            block_on(find_each_other(address.parse().expect("HOST:PORT")));
         }
         Err(_) => served(async |running| find_each_other(running.client).await),
     }

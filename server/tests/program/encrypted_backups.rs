@@ -14,9 +14,9 @@ use server::client::{Client, ClientOptions};
 use server::pb::etcdserverpb as pb;
 
 use crate::backups::expect;
-use crate::common::kv::put;
-use crate::common::program::{Running, keelson, member, port};
-use crate::common::{served, served_with, settings, soon, until};
+use crate::common::kv::{deletion, put};
+use crate::common::program::{Running, keelson, member, outcome, port};
+use crate::common::{block_on, connect, served, served_with, settings, soon, until};
 
 /// Writes the identity file `name` and the recipients file `name.pub`.
 #[expect(deprecated, reason = "the kind of key that age-keygen makes")]
@@ -51,13 +51,7 @@ impl Place {
     }
 
     pub(crate) fn run(&self, args: &str) -> (bool, String) {
-        let output = keelson(&[])
-            .args(args.split_whitespace())
-            .current_dir(&self.0)
-            .env("TMPDIR", "tmp")
-            .output()
-            .unwrap();
-        (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+        outcome(keelson(&[]).args(args.split_whitespace()).current_dir(&self.0).env("TMPDIR", "tmp").output())
     }
 
     pub(crate) fn files(&self, directory: &str) -> BTreeMap<String, Vec<u8>> {
@@ -84,12 +78,6 @@ impl Place {
             assert_eq!(hash(&connect(running.client).await).await, want, "{flags}");
         });
     }
-}
-
-pub(crate) async fn connect(address: SocketAddr) -> Client {
-    soon(Client::connect(&ClientOptions { endpoints: vec![address.to_string()], ..Default::default() }))
-        .await
-        .unwrap()
 }
 
 /// The hash, and its revision.
@@ -245,7 +233,7 @@ fn a_clean_backup_has_only_retained_data() {
     let (place, address) = (Place::new(), SocketAddr::from(([127, 0, 0, 1], port())));
     let _member = Running::ready(&mut keelson(&member(&place.path("data"), address.port(), port())));
     let backup = |flags: &str| place.run(&format!("backup --endpoints {address} {flags}"));
-    let want = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+    let want = block_on(async {
         let client = connect(address).await;
         let fields: String = (0..60).map(|n| format!("field{n}: default value of this field\n")).collect();
         for n in 0..160 {
@@ -257,12 +245,7 @@ fn a_clean_backup_has_only_retained_data() {
             ))
             .await;
         }
-        let delete = pb::DeleteRangeRequest {
-            key: "/registry/pods/d".into(),
-            range_end: "/registry/pods/e".into(),
-            ..Default::default()
-        };
-        soon(client.kv().delete_range(delete)).await.unwrap();
+        soon(client.kv().delete_range(deletion("/registry/pods/d", "/registry/pods/e"))).await.unwrap();
         for value in ["old", "new"] {
             soon(put(&client, "k", value)).await;
         }

@@ -9,7 +9,7 @@ use server::pb::etcdserverpb as pb;
 
 use crate::backups::expect;
 use crate::commands::{mock, run};
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
+use crate::common::auth::enable_auth;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::put;
@@ -60,12 +60,7 @@ async fn every_subcommand_skips_a_learner() {
     expect(at(&format!("{learner},127.0.0.1:1"), "du"), Err("is a learner"));
 
     // With authentication, the learner shows itself only at the login.
-    let mut auth = AuthClient::new(members.connect(0).await);
-    let root = || "root".to_owned();
-    let user = pb::AuthUserAddRequest { name: root(), password: root(), ..Default::default() };
-    soon(auth.user_add(user)).await.unwrap();
-    soon(auth.user_grant_role(pb::AuthUserGrantRoleRequest { user: root(), role: root() })).await.unwrap();
-    soon(auth.auth_enable(pb::AuthEnableRequest {})).await.unwrap();
+    enable_auth(members.connect(0).await, &[("root", "root")], None).await;
     let status = async || {
         let connection = members.connect(1).await;
         server::client::rpc::etcdserverpb::maintenance_client::MaintenanceClient::new(connection)

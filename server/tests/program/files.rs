@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use crate::common::bolt::saved;
 use crate::common::program::{Running, member, port};
-use crate::common::{Connection, served_with, settings};
+use crate::common::{Connection, block_on, served_with, settings};
 
 /// The binary under a umask that hides nothing.
 fn keelson(args: &[String]) -> Command {
@@ -65,10 +65,7 @@ fn data_and_backups_are_private_to_their_owner() {
         open_up(&data);
         let (running, _) = Running::ready(&mut keelson(&args));
         assert!(!run(&["backup", "--to"], &backups, &endpoints).contains("warning"));
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let file =
-            runtime.block_on(async { saved(Connection::new(([127, 0, 0, 1], client).into()).await).await });
-        drop(runtime);
+        let file = block_on(async { saved(Connection::new(([127, 0, 0, 1], client).into()).await).await });
         std::fs::write(&snapshot, file).expect("written");
         running.end("TERM");
         assert_private(&data);

@@ -13,16 +13,12 @@ use server::pb::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest, 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::kv::{put_op, put_request};
 use crate::common::program::{Running, keelson, member, port};
-use crate::common::{Connection, page, soon, until};
-use crate::restore::block_on;
+use crate::common::{Connection, block_on, page, soon, until};
 
 /// Runs `test` with a client of the member that listens at `client`.
 fn with_client(client: u16, test: impl AsyncFnOnce(KvClient<Connection>)) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    runtime.block_on(async {
-        let address = ([127, 0, 0, 1], client).into();
-        test(KvClient::new(Connection::new(address).await)).await;
-    });
+    let address = ([127, 0, 0, 1], client).into();
+    block_on(async { test(KvClient::new(Connection::new(address).await)).await });
 }
 
 fn parsed(line: &str) -> Value {

@@ -6,18 +6,18 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
-use server::client::{Client, ClientOptions};
+use server::client::Client;
 use server::pb::etcdserverpb as pb;
 use server::pb::etcdserverpb::request_op::Request;
 use server::pb::mvccpb::KeyValue;
 use tokio::net::TcpStream;
 
 use crate::common::hosts::Hosts;
-use crate::common::kv::{put, put_leased, put_request};
-use crate::common::page;
+use crate::common::kv::{put, put_leased, put_request, range};
 use crate::common::program::{Lines, Running, keelson, port};
 use crate::common::surroundings::Proxy;
 use crate::common::topology::{Topology, topology};
+use crate::common::{connect, page};
 
 mod accounts;
 mod forks;
@@ -99,11 +99,6 @@ async fn until(mut holds: impl AsyncFnMut() -> bool) {
     }
 }
 
-async fn connect(address: SocketAddr) -> Client {
-    let options = ClientOptions { endpoints: vec![address.to_string()], ..ClientOptions::default() };
-    Client::connect(&options).await.expect("connected")
-}
-
 async fn grant(client: &Client, id: i64, ttl: i64) {
     client.lease().lease_grant(pb::LeaseGrantRequest { id, ttl }).await.expect("granted");
 }
@@ -123,8 +118,7 @@ async fn hold_lock(client: &Client, id: i64, ttl: i64) {
 /// The revision, all keys, and the IDs of all leases.
 async fn content(address: SocketAddr) -> (i64, Vec<KeyValue>, Vec<i64>) {
     let client = connect(address).await;
-    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
-    let keys = client.kv().range(all).await.expect("read").into_inner();
+    let keys = client.kv().range(range("\0", "\0")).await.expect("read").into_inner();
     let leases =
         client.lease().lease_leases(pb::LeaseLeasesRequest {}).await.expect("listed").into_inner().leases;
     let mut leases = Vec::from_iter(leases.iter().map(|lease| lease.id));

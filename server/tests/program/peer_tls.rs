@@ -9,7 +9,7 @@ use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::put;
 use crate::common::program::{Lines, READY};
-use crate::common::{eventually, page_with, soon};
+use crate::common::{block_on, eventually, page_with, soon};
 
 fn https_hosts() -> Hosts {
     let mut hosts = Hosts::new("");
@@ -36,11 +36,6 @@ async fn agree(hosts: &Hosts, members: &[usize], value: &'static str) {
     }
 }
 
-fn run(test: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    runtime.block_on(test);
-}
-
 #[test]
 fn members_speak_only_to_those_who_belong_to_them() {
     let hosts = https_hosts();
@@ -52,7 +47,7 @@ fn members_speak_only_to_those_who_belong_to_them() {
     for (_, lines) in [&first, &second] {
         lines.find(READY);
     }
-    run(agree(&hosts, &[0, 1], "two"));
+    block_on(agree(&hosts, &[0, 1], "two"));
 
     let expired = |params: &mut CertificateParams| params.not_after = date_time_ymd(2020, 1, 1);
     for (pair, want, why) in [
@@ -80,7 +75,7 @@ fn members_speak_only_to_those_who_belong_to_them() {
     lines.find("failed to reach peer");
     good("m2").write(hosts.root(), "m2");
     lines.find(READY);
-    run(async {
+    block_on(async {
         agree(&hosts, &[0, 1, 2], "three").await;
         let (client, peer) = (ours.client(Some(&good("curl"))), hosts.peer_address(0).port());
         let stream = client.connect(peer, "http/1.1").await.expect("let in");
@@ -105,7 +100,7 @@ fn members_speak_only_to_those_who_belong_to_them() {
 fn members_can_make_their_certificates_themselves() {
     let mut hosts = https_hosts();
     hosts.start_together(&[0, 1, 2], 3, "--peer-auto-tls");
-    run(agree(&hosts, &[0, 1, 2], "own"));
+    block_on(agree(&hosts, &[0, 1, 2], "own"));
     assert!(hosts.root().join("m0/fixtures/peer/cert.pem").exists());
 }
 
@@ -122,7 +117,7 @@ fn a_running_cluster_moves_to_https_one_member_at_a_time() {
     hosts.until_serving(&[0, 1, 2]);
     hosts.peer_scheme = "https";
     for (n, value) in ["one", "two", "three"].into_iter().enumerate() {
-        run(async {
+        block_on(async {
             let mut client = ClusterClient::new(hosts.connect((n + 1) % 3).await);
             let list =
                 soon(client.member_list(MemberListRequest { linearizable: true })).await.expect("listed");
@@ -133,7 +128,7 @@ fn a_running_cluster_moves_to_https_one_member_at_a_time() {
         });
         hosts.stop(n);
         hosts.start(n, 3, &flags);
-        run(agree(&hosts, &[0, 1, 2], value));
+        block_on(agree(&hosts, &[0, 1, 2], value));
     }
 }
 
@@ -166,7 +161,7 @@ fn without_a_peer_ca_only_the_hosts_of_other_members_are_accepted() {
     let own = system.issue("own", "127.0.0.1", |_| {});
     spawn_with_system_ca(&mut hosts, 0, 1, &flags);
     hosts.logs(0, READY);
-    run(async {
+    block_on(async {
         assert!(!accepts(&hosts, 0, &system, Some(&own)).await, "a lone member");
         hosts.logs(0, "for no other member's host");
         hosts.announce(1).await;
@@ -200,7 +195,7 @@ fn without_a_peer_ca_a_member_learns_of_a_new_host_from_its_peers() {
     let flags = without_ca(&hosts, &system, "127.0.0.1") + " --strict-reconfig-check=false";
     (0..3).for_each(|n| spawn_with_system_ca(&mut hosts, n, 3, &flags));
     hosts.until_serving(&[0, 1, 2]);
-    run(async {
+    block_on(async {
         hosts.stop(2);
         hosts.put(0, "k", "two").await;
         let new = MemberAddRequest { peer_ur_ls: vec!["https://localhost:1".into()], is_learner: true };
@@ -232,7 +227,7 @@ fn without_a_peer_ca_the_flags_count_until_a_quorum_is_found() {
         let update = MemberUpdateRequest { id: member.expect("a member").id, peer_ur_ls: vec![url.into()] };
         soon(client.member_update(update)).await.expect("updated");
     };
-    run(async {
+    block_on(async {
         hosts.stop(2);
         hosts.put(0, "k", "two").await;
         update(&hosts, 0, &new).await;
@@ -267,7 +262,7 @@ fn with_the_insecure_flag_any_peer_is_accepted() {
         hosts.logs(n, "anyone who can reach the peer port can act as a member");
         hosts.logs(n, READY);
     }
-    run(async {
+    block_on(async {
         agree(&hosts, &[0, 1], "insecure").await;
         assert!(accepts(&hosts, 0, &system, None).await);
     });

@@ -2,7 +2,6 @@
 
 #![allow(clippy::disallowed_methods, reason = "tests the real binary in real time")]
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use raft::Division;
@@ -10,17 +9,15 @@ use serde_json::Value;
 use server::pb::etcdserverpb::PutRequest;
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::program::run_at;
 use crate::common::scrape::Scrape;
 use crate::common::{Connection, Running, page, served_with, settings, soon};
 
 /// Runs `keelson` with the arguments in `words`. Returns stdout and `true` if it succeeds, or else stderr and
 /// `false`.
 fn run(running: &Running, words: &str) -> (String, bool) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_keelson"));
-    let done = command.args(words.split(' ')).arg("--endpoints").arg(running.client.to_string()).output();
-    let done = done.expect("it runs");
-    let text = if done.status.success() { done.stdout } else { done.stderr };
-    (String::from_utf8(text).expect("text"), done.status.success())
+    let outcome = run_at(running.client, &Vec::from_iter(words.split(' ')));
+    outcome.map_or_else(|stderr| (stderr, false), |stdout| (stdout, true))
 }
 
 /// Runs the command. With `Ok(part)` it must succeed and have `part` in stdout; with `Err(part)` it must fail

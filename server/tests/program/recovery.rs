@@ -1,12 +1,9 @@
 //! Three processes that are stopped or killed, of which one comes back alone.
 
-use server::pb::etcdserverpb::{
-    AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, RangeRequest,
-    SnapshotRequest,
-};
+use server::pb::etcdserverpb::{RangeRequest, SnapshotRequest};
 use tonic::Code;
 
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
+use crate::common::auth::enable_auth;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::hosts::Hosts;
@@ -20,16 +17,8 @@ async fn a_survivor_never_serves_without_the_authentication_that_it_acknowledged
     let mut hosts = Hosts::new("--bcrypt-cost=4 --max-cluster-version=2").found(3);
     let address = hosts.address(0);
     soon(put(&address, "k", "secret")).await;
-    let (mut auth, root) = (AuthClient::new(Connection::new(address).await), || "root".to_owned());
-    let user = AuthUserAddRequest { name: root(), password: root(), ..AuthUserAddRequest::default() };
-    soon(auth.user_add(user)).await.expect("added");
-    soon(auth.role_add(AuthRoleAddRequest { name: root() })).await.expect("added");
-    soon(auth.user_grant_role(AuthUserGrantRoleRequest { user: root(), role: root() }))
-        .await
-        .expect("granted");
-    soon(auth.auth_enable(AuthEnableRequest {})).await.expect("enabled");
+    enable_auth(Connection::new(address).await, &[("root", "root")], None).await;
     (0..3).for_each(|n| hosts.kill(n));
-    drop(auth);
     // A power cut can lose this file, since it is written without a sync.
     let _ = std::fs::remove_file(hosts.root().join("m0/COMMITTED"));
 

@@ -12,11 +12,11 @@ use crate::common::bolt::{items, number, saved};
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::put;
+use crate::common::kv::{put, range};
 use crate::common::program::{READY, Running, keelson, port};
 use crate::common::surroundings::SlowSyncs;
 use crate::common::wal::{WalFile, name};
-use crate::common::{Connection, page, served, soon};
+use crate::common::{Connection, block_on, page, served, soon};
 
 fn words(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()
@@ -39,8 +39,8 @@ fn listening(hosts: &Hosts, n: usize) -> String {
 
 /// The header of a read of all keys, and their number.
 async fn count_keys(hosts: &Hosts, n: usize) -> (pb::ResponseHeader, i64) {
-    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
-    let response = soon(KvClient::new(hosts.connect(n).await).range(all)).await.unwrap().into_inner();
+    let response =
+        soon(KvClient::new(hosts.connect(n).await).range(range("\0", "\0"))).await.unwrap().into_inner();
     (response.header.unwrap(), response.count)
 }
 
@@ -54,11 +54,6 @@ pub(super) fn sources() -> tempfile::TempDir {
         run(dir.path(), &format!("backup --to backup --endpoints {}", running.client)).unwrap();
     });
     dir
-}
-
-#[tokio::main(flavor = "current_thread")]
-pub(super) async fn block_on(test: impl Future<Output = ()>) {
-    test.await;
 }
 
 #[test]

@@ -5,10 +5,11 @@
 
 use std::process::Command;
 
+use crate::common::block_on;
 use crate::common::hosts::Hosts;
 use crate::common::program::READY;
 use crate::common::wal::WalFile;
-use crate::restore::{block_on, etcd_database, etcd_directory, sources, write_etcd_files};
+use crate::restore::{etcd_database, etcd_directory, sources, write_etcd_files};
 
 const TAKING_OVER: &str = "Keelson is taking over";
 

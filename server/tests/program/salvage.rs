@@ -7,17 +7,14 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use server::pb::etcdserverpb::{
-    AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, CompactionRequest,
-    DefragmentRequest, DeleteRangeRequest, LeaseGrantRequest, RangeRequest,
-};
+use server::pb::etcdserverpb::{AuthRoleAddRequest, CompactionRequest, DefragmentRequest};
 
+use crate::common::auth::enable_auth;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::{put, put_leased};
+use crate::common::kv::{deletion, grant, put, put_leased, range};
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::{Connection, soon};
 
@@ -52,9 +49,10 @@ fn files(directory: &Path) -> Files {
 }
 
 async fn keys(client: u16) -> Result<Keys, tonic::Status> {
-    let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
-    let pairs =
-        soon(KvClient::new(Connection::new(address(client)).await).range(all)).await?.into_inner().kvs;
+    let pairs = soon(KvClient::new(Connection::new(address(client)).await).range(range("\0", "\0")))
+        .await?
+        .into_inner()
+        .kvs;
     Ok(pairs
         .iter()
         .map(|it| (it.key.escape_ascii().to_string(), (it.value.to_vec(), it.lease, it.mod_revision)))
@@ -77,9 +75,7 @@ impl Store {
         let running = Running::ready(keelson(&member(dir.path(), client, port())).args(FLAGS).args(flags));
         let connect = || Connection::new(address(client));
         let mut kv = KvClient::new(connect().await);
-        soon(LeaseClient::new(connect().await).lease_grant(LeaseGrantRequest { id: 7, ttl: 600 }))
-            .await
-            .expect("granted");
+        grant(&connect().await, 7, 600).await;
         let role = AuthRoleAddRequest { name: "reader".into() };
         soon(AuthClient::new(connect().await).role_add(role)).await.expect("added");
         soon(put_leased(&kv, "leased", "v".repeat(20), 7)).await;
@@ -99,8 +95,7 @@ impl Store {
         }
         soon(put(&kv, "plain-tail", "superseded".repeat(20))).await;
         soon(put(&kv, "plain-tail", "logged-value".repeat(20))).await;
-        let delete = DeleteRangeRequest { key: "deleted".into(), ..DeleteRangeRequest::default() };
-        soon(kv.delete_range(delete)).await.expect("deleted");
+        soon(kv.delete_range(deletion("deleted", ""))).await.expect("deleted");
         soon(put(&kv, "z", "after the gap".repeat(20))).await;
         let keys = keys(client).await.expect("read");
         drop(running);
@@ -257,14 +252,7 @@ async fn authentication_is_kept_unless_its_loss_is_allowed() {
     let target = |name: &str| member(&dir.path().join(name), client, peer);
     let [old, new] = ["old/data", "new/data"].map(|name| dir.path().join(name));
     let (running, _) = Running::ready(keelson(&target("old")).args(FLAGS));
-    let (mut auth, root) = (AuthClient::new(Connection::new(address(client)).await), || "root".to_owned());
-    let user = AuthUserAddRequest { name: root(), password: root(), ..AuthUserAddRequest::default() };
-    soon(auth.user_add(user)).await.expect("added");
-    soon(auth.role_add(AuthRoleAddRequest { name: root() })).await.expect("added");
-    soon(auth.user_grant_role(AuthUserGrantRoleRequest { user: root(), role: root() }))
-        .await
-        .expect("granted");
-    soon(auth.auth_enable(AuthEnableRequest {})).await.expect("enabled");
+    enable_auth(Connection::new(address(client)).await, &[("root", "root")], None).await;
     assert_eq!(salvage(&old, &target("new"), &[]).0, Some(1), "the source is in use");
     drop(running);
     for (name, flags, code, want) in [

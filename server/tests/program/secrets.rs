@@ -7,25 +7,20 @@ use server::pb::etcdserverpb::{
     AuthUserChangePasswordRequest, AuthUserGrantRoleRequest, AuthenticateRequest, DefragmentRequest,
     PutRequest, RangeRequest,
 };
-use tonic::{Request, Status};
+use tonic::Status;
 
+use crate::common::auth::with_token;
 use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::program::{Running, keelson, member, port};
-use crate::common::{Connection, page_with, soon};
+use crate::common::{Connection, page_with, runtime, soon};
 
 const SIGNING: &str = "what-tokens-are-signed-with";
 const PASSWORDS: [&str; 4] =
     ["roots-password", "alices-password", "alices-second-password", "a-wrong-password"];
 const VALUE: &str = "a-value-that-is-nobodys-business";
-
-fn by<T>(token: &str, message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.metadata_mut().insert("token", token.parse().expect("text"));
-    request
-}
 
 /// Exercises a member with `more` flags. Returns all its output, and the secrets that it was given.
 fn told(more: &[String]) -> (Vec<String>, Vec<String>) {
@@ -57,7 +52,7 @@ fn told(more: &[String]) -> (Vec<String>, Vec<String>) {
     secrets.extend([&own, &alices].map(|pair| pair.key.lines().nth(1).expect("a line").to_owned()));
     secrets.extend(["PRIVATE KEY", "$2b$", "$2a$"].map(str::to_owned));
     let mut told = Vec::new();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = runtime();
     runtime.block_on(async {
         let stream = authority.client(Some(&alices)).connect(client, "h2").await.expect("let in");
         let connection = Connection::over(stream).await;
@@ -86,26 +81,26 @@ fn told(more: &[String]) -> (Vec<String>, Vec<String>) {
             let answer = soon(auth.authenticate(log_in(name, password))).await.expect("logged in");
             tokens.push(answer.into_inner().token);
         }
-        let (root, alice) = (&tokens[0], &tokens[1]);
+        let (root, alice) = (&*tokens[0], &*tokens[1]);
         let put =
             |key: &'static str| PutRequest { key: key.into(), value: VALUE.into(), ..Default::default() };
-        soon(kv.put(by(alice, put("k")))).await.expect("hers");
-        errors.extend(soon(kv.put(by(alice, put("other")))).await.err());
+        soon(kv.put(with_token(alice, put("k")))).await.expect("hers");
+        errors.extend(soon(kv.put(with_token(alice, put("other")))).await.err());
         // An invalid token that differs only in its last character is almost as sensitive.
-        let mut bent = alice.clone();
+        let mut bent = alice.to_owned();
         bent.pop();
         bent.push('~');
-        errors.extend(soon(kv.put(by(&bent, put("k")))).await.err());
+        errors.extend(soon(kv.put(with_token(&*bent, put("k")))).await.err());
         errors.extend(soon(kv.put(put("k"))).await.err());
         let get = RangeRequest { key: "k".into(), ..Default::default() };
-        soon(kv.range(by(alice, get))).await.expect("hers");
+        soon(kv.range(with_token(alice, get))).await.expect("hers");
         let change =
             AuthUserChangePasswordRequest { name: "alice".into(), password: second, ..Default::default() };
-        errors.extend(soon(auth.user_change_password(by(alice, change.clone()))).await.err());
-        soon(auth.user_change_password(by(root, change))).await.expect("changed");
-        errors.extend(soon(kv.put(by(alice, put("k")))).await.err());
+        errors.extend(soon(auth.user_change_password(with_token(alice, change.clone()))).await.err());
+        soon(auth.user_change_password(with_token(root, change))).await.expect("changed");
+        errors.extend(soon(kv.put(with_token(alice, put("k")))).await.err());
         let mut maintenance = MaintenanceClient::new(connection.clone());
-        errors.extend(soon(maintenance.defragment(by(alice, DefragmentRequest {}))).await.err());
+        errors.extend(soon(maintenance.defragment(with_token(alice, DefragmentRequest {}))).await.err());
         assert_eq!(errors.len(), 7, "{errors:?}");
         told.extend(errors.iter().map(|error| format!("{error:?}")));
 

@@ -6,20 +6,20 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use server::pb::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest};
+use server::pb::etcdserverpb::{CompactionRequest, PutRequest};
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
-use crate::common::program::keelson;
+use crate::common::kv::range;
+use crate::common::program::{keelson, outcome};
 use crate::common::scrape::Scrape;
 use crate::common::{Connection, page, soon};
 
 /// What a command prints on stdout and stderr, as `Ok` if it succeeds.
 fn run(endpoint: SocketAddr, words: &str) -> Result<String, String> {
-    let output = keelson(&[]).args(words.split(' ')).arg(format!("--endpoints={endpoint}")).output();
-    let output = output.expect("it runs");
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
-    if output.status.success() { Ok(text) } else { Err(text) }
+    let (succeeded, text) =
+        outcome(keelson(&[]).args(words.split(' ')).arg(format!("--endpoints={endpoint}")).output());
+    if succeeded { Ok(text) } else { Err(text) }
 }
 
 /// Each command must succeed or fail as it says, and print its text.
@@ -53,7 +53,7 @@ async fn three_members_grow_to_six_and_shrink_again() {
     for key in (0..10).flat_map(|n| [format!("a{n}"), format!("m{n}")]) {
         soon(kv.put(put(key))).await.expect("a put");
     }
-    let all = RangeRequest { key: "a".into(), range_end: "z".into(), ..Default::default() };
+    let all = range("a", "z");
     let before = soon(kv.range(all.clone())).await.expect("a list").into_inner().kvs;
 
     // The command fails until the cluster version is raised.

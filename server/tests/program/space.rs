@@ -7,26 +7,19 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use server::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, SnapshotRequest};
+use server::pb::etcdserverpb::{CompactionRequest, SnapshotRequest};
 use server::pb::keelsonpb::SpaceUsageRequest;
 
 use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::clients::keelsonpb::space_client::SpaceClient;
-use crate::common::kv::put;
-use crate::common::program::{Running, keelson, member, port};
+use crate::common::kv::{deletion, put};
+use crate::common::program::{Running, keelson, member, port, run_at};
 use crate::common::{Connection, page, served, served_with, settings, soon};
 
-/// What a command prints, or its error.
-fn run(address: SocketAddr, words: &[&str]) -> Result<String, String> {
-    let output = keelson(&[]).args(words).arg(format!("--endpoints={address}")).output().expect("it runs");
-    let text = |bytes| String::from_utf8(bytes).expect("text");
-    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
-}
-
 fn run_json(address: SocketAddr, words: &[&str]) -> Value {
-    serde_json::from_str(&run(address, &[words, &["--json"]].concat()).expect("it works")).expect("JSON")
+    serde_json::from_str(&run_at(address, &[words, &["--json"]].concat()).expect("it works")).expect("JSON")
 }
 
 /// Scrapes until `series` has a value that `is_wanted`. Returns that scrape.
@@ -47,7 +40,7 @@ async fn until_metric(address: SocketAddr, series: &str, is_wanted: impl Fn(i64)
 fn du_lists_prefixes_resources_namespaces_and_keys() {
     served(async |running| {
         let address = running.client;
-        assert_eq!(run(address, &["du"]).as_deref(), Ok("Revision 1: 0 keys, 0 B live, 0 B of history\n"));
+        assert_eq!(run_at(address, &["du"]).as_deref(), Ok("Revision 1: 0 keys, 0 B live, 0 B of history\n"));
         for (key, len) in [
             (&b"/registry/pods/web/a"[..], 100),
             (b"/registry/pods/web/a", 80),
@@ -84,7 +77,7 @@ SIZE     VERSION  LARGEST KEYS
 100 B    2        /registry/pods/web/a
 40 B     1        /registry/example.com/widgets/web/w
 ";
-        assert_eq!(run(address, &["du", "--limit=3"]).as_deref(), Ok(want));
+        assert_eq!(run_at(address, &["du", "--limit=3"]).as_deref(), Ok(want));
         let binary = run_json(address, &["du", "--escaped", r"/registry/\x1b"]);
         assert_eq!(binary["prefixes"]["rows"][0]["name"], r"/registry/\x1b[2J\xff/");
         assert_eq!(run_json(address, &["du", "--kubernetes-prefix=/other"])["resources"]["rows"], json!([]));
@@ -96,7 +89,7 @@ SIZE     VERSION  LARGEST KEYS
             (&["history", ""], "keelson: KEY must not be empty"),
             (&["history", "a", "--rev=99"], "keelson: --rev 99 is a future revision; omit it"),
         ] {
-            assert!(run(address, words).is_err_and(|text| text.contains(want)), "{want}");
+            assert!(run_at(address, words).is_err_and(|text| text.contains(want)), "{want}");
         }
         let request = SpaceUsageRequest { limit: 1001, ..Default::default() };
         let rejected = soon(SpaceClient::new(Connection::new(address).await).space_usage(request)).await;
@@ -131,9 +124,7 @@ fn history_lists_versions_with_their_times() {
         let mut kv = KvClient::new(Connection::new(address).await);
         soon(put(&address, b"a", "v")).await;
         soon(put(&address, b"a", "v".repeat(2048))).await;
-        soon(kv.delete_range(DeleteRangeRequest { key: "a".into(), ..Default::default() }))
-            .await
-            .expect("deleted");
+        soon(kv.delete_range(deletion("a", ""))).await.expect("deleted");
         let history = run_json(address, &["history", "a"]);
         let versions = history["versions"].as_array().expect("a list");
         let changes = versions
@@ -147,7 +138,7 @@ fn history_lists_versions_with_their_times() {
             let time: Timestamp = version["time"].as_str().expect("a time").parse().expect("RFC 3339");
             assert!((began..=Timestamp::now().as_millisecond()).contains(&time.as_millisecond()), "{time}");
         }
-        let text = run(address, &["history", "a", "--rev=3", "--limit=1"]).expect("it works");
+        let text = run_at(address, &["history", "a", "--rev=3", "--limit=1"]).expect("it works");
         assert!(
             text.ends_with(
                 "update  2        2.0 KiB  -\n(there are older versions; continue with --rev 2)\n"
@@ -158,7 +149,7 @@ fn history_lists_versions_with_their_times() {
         soon(put(&address, b"b", "v")).await;
         soon(kv.compact(CompactionRequest { revision: 5, ..Default::default() })).await.expect("compacted");
         let want = "No versions of a\n(history is compacted at revision 5)\n";
-        assert_eq!(run(address, &["history", "a"]).as_deref(), Ok(want));
+        assert_eq!(run_at(address, &["history", "a"]).as_deref(), Ok(want));
     });
 }
 
@@ -169,7 +160,7 @@ fn a_finished_backup_sets_its_metric() {
         let series = |kind| format!("keelson_last_backup_timestamp_seconds{{kind=\"{kind}\"}}");
         until_metric(address, &series("incremental"), |time| time == 0).await;
         let dir = tempfile::tempdir().expect("a directory");
-        run(address, &["backup", "--to", dir.path().join("backups").to_str().expect("text")])
+        run_at(address, &["backup", "--to", dir.path().join("backups").to_str().expect("text")])
             .expect("a backup");
         until_metric(address, &series("incremental"), |time| time >= began).await;
 

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use server::pb::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest};
+use server::pb::etcdserverpb::PutRequest;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
+use crate::common::auth::enable_auth;
 use crate::common::authority::Authority;
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::put;
@@ -19,6 +19,8 @@ use crate::common::{Connection, Page, page_with, soon, until};
 
 const DATA: [&str; 6] =
     ["/api/cluster", "/api/sets", "/api/ranges", "/api/samples", "/api/space", "/api/activity"];
+/// Names and passwords.
+const USERS: [(&str, &str); 2] = [("root", "root"), ("alice", "alice")];
 const LOCAL: (&str, &str) = ("host", "localhost");
 
 /// Starts a member with a status page; returns it with its client port and its status port.
@@ -58,19 +60,6 @@ async fn log_in(port: u16, user: &str, password: &str) -> Result<String, String>
     soon(stream.read_to_string(&mut response)).await.expect("a response");
     let body = response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str::<Value>(body).ok());
     body.and_then(|body| body["token"].as_str().map(str::to_owned)).ok_or(response)
-}
-
-/// Adds root and alice, each with its name as its password.
-async fn enable_auth(connection: Connection) {
-    let mut auth = AuthClient::new(connection);
-    for name in ["root", "alice"] {
-        let add =
-            AuthUserAddRequest { name: name.to_owned(), password: name.to_owned(), ..Default::default() };
-        soon(auth.user_add(add)).await.expect("added");
-    }
-    let grant = AuthUserGrantRoleRequest { user: "root".to_owned(), role: "root".to_owned() };
-    soon(auth.user_grant_role(grant)).await.expect("granted");
-    soon(auth.auth_enable(AuthEnableRequest {})).await.expect("enabled");
 }
 
 #[tokio::test]
@@ -135,7 +124,7 @@ async fn with_authentication_only_root_gets_data() {
     let (_running, client, status) = start(dir.path(), "http", &[]);
     // What was cached before must not be served either.
     get_json(status, "/api/space").await;
-    enable_auth(Connection::over(connect(client).await).await).await;
+    enable_auth(Connection::over(connect(client).await).await, &USERS, None).await;
 
     let rejected = log_in(status, "root", "wrong").await.expect_err("a wrong password");
     assert!(rejected.starts_with("HTTP/1.1 401"), "{rejected}");
@@ -165,7 +154,12 @@ async fn client_certificates_apply_as_on_the_client_port() {
     ];
     let (_running, client, status) = start(dir.path(), "https", &flags);
     let user = |name| authority.client(Some(&authority.issue(name, "a.local", |_| {})));
-    enable_auth(Connection::over(user("root").connect(client, "h2").await.expect("accepted")).await).await;
+    enable_auth(
+        Connection::over(user("root").connect(client, "h2").await.expect("accepted")).await,
+        &USERS,
+        None,
+    )
+    .await;
 
     for (name, want) in [("root", 200), ("alice", 403), ("", 401)] {
         let stream = user(name).connect(status, "http/1.1").await.expect("accepted");

@@ -17,8 +17,8 @@ use crate::common::hosts::Hosts;
 use crate::common::kv::put;
 use crate::common::program::{Lines, READY, Running};
 use crate::common::wal::WalFile;
-use crate::common::{soon, until};
-use crate::restore::{block_on, etcd_database, sources, write_etcd_files};
+use crate::common::{block_on, soon, until};
+use crate::restore::{etcd_database, sources, write_etcd_files};
 
 const VOTED: &str = "voted for the newest etcd log";
 const GROUPS: &str = "--raft-groups=3 --raft-boundaries=b,c";

@@ -8,7 +8,7 @@ use rcgen::{ExtendedKeyUsagePurpose, SerialNumber, date_time_ymd};
 use server::pb::authpb::UserAddOptions;
 use server::pb::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest, RangeRequest,
-    WatchCreateRequest, WatchRequest, watch_request,
+    WatchCreateRequest,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -18,9 +18,9 @@ use tokio_rustls::rustls::version::TLS12;
 use crate::common::authority::{Authority, Client, Pair};
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::watch_client::WatchClient;
+use crate::common::kv::{open_watch, watch_of};
 use crate::common::program::{Lines, Running, keelson, member, port};
-use crate::common::{Connection, page_with, soon};
+use crate::common::{Connection, block_on, page_with, soon};
 
 /// Starts the program on `dir` with `urls` for clients and `more` flags.
 fn start(dir: &Path, urls: &str, more: &[String]) -> (Running, Lines) {
@@ -48,11 +48,6 @@ async fn page(client: &Client, port: u16, what: &str) -> std::io::Result<String>
     Ok(answer.lines().next().unwrap_or_default().to_owned())
 }
 
-fn run(test: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    runtime.block_on(test);
-}
-
 #[test]
 fn only_those_with_a_good_certificate_are_let_in() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -78,7 +73,7 @@ fn only_those_with_a_good_certificate_are_let_in() {
     let for_servers = ours.issue("bob", "good.local", |params| {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     });
-    run(async {
+    block_on(async {
         // A probe that resets its connection logs nothing, or the first rejection below would find its line.
         let probe = TcpStream::connect(("127.0.0.1", client)).await.expect("it listens");
         socket2::SockRef::from(&probe).set_linger(Some(std::time::Duration::ZERO)).expect("set");
@@ -144,7 +139,7 @@ fn grpc_and_pages_share_a_port_also_with_those_in_the_clear() {
     let client = port();
     let urls = format!("https://127.0.0.1:{client},http://127.0.0.1:{client}");
     let (running, lines) = start(dir.path(), &urls, &flags);
-    run(async {
+    block_on(async {
         let stream = authority.client(None).connect(client, "h2").await.expect("connected");
         assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]), "grpc-go insists");
         let put = PutRequest { key: Bytes::from("a"), ..Default::default() };
@@ -188,15 +183,12 @@ fn with_many_shards_another_thread_encrypts_for_a_bulk_connection() {
     args.push(format!("--listen-client-urls=https://127.0.0.1:{client}"));
     args.extend(files(&authority.issue("", "127.0.0.1", |_| {}), dir.path()));
     let (running, _lines) = Running::ready(keelson(&args).env("BENCH_KEELSON_SHARDS", "6"));
-    run(async {
+    block_on(async {
         let stream = authority.client(None).connect(client, "h2").await.expect("connected");
         let connection = Connection::over(stream).await;
-        let (mut kv, mut watch) = (KvClient::new(connection.clone()), WatchClient::new(connection));
-        let create = WatchCreateRequest { key: Bytes::from("a"), prev_kv: true, ..Default::default() };
-        let create = WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
-        let requests = tokio_stream::StreamExt::chain(tokio_stream::once(create), tokio_stream::pending());
-        let mut events = soon(watch.watch(requests)).await.expect("a stream").into_inner();
-        assert!(soon(events.message()).await.expect("a response").expect("one").created);
+        let mut kv = KvClient::new(connection.clone());
+        let create = WatchCreateRequest { prev_kv: true, ..watch_of("a", "") };
+        let mut events = open_watch(&connection, create).await;
         assert_eq!(written_by_tls_threads(running.id()), 0, "small responses stay on their shard");
 
         let mut previous = None;
@@ -234,14 +226,10 @@ fn files_are_replaced_while_a_watch_goes_on() {
     flags.push(format!("--trusted-ca-file={}", ca.display()));
     let (running, lines) = start(dir.path(), &format!("https://127.0.0.1:{client}"), &flags);
     let alice = |authority: &Authority| authority.client(Some(&authority.issue("alice", "a", |_| {})));
-    run(async {
+    block_on(async {
         let stream = alice(&old).connect(client, "h2").await.expect("connected");
-        let create = WatchCreateRequest { key: Bytes::from("a"), ..Default::default() };
-        let create = WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
-        let requests = tokio_stream::StreamExt::chain(tokio_stream::once(create), tokio_stream::pending());
-        let mut watch = WatchClient::new(Connection::over(stream).await);
-        let mut events = soon(watch.watch(requests)).await.expect("a stream").into_inner();
-        assert!(soon(events.message()).await.expect("an answer").expect("one").created);
+        let connection = Connection::over(stream).await;
+        let mut events = open_watch(&connection, watch_of("a", "")).await;
 
         // Replace only the certificate at first. Until its key follows, clients get the old pair.
         let pair = new.issue("", "127.0.0.1", |_| {});
@@ -282,7 +270,7 @@ fn a_revocation_ends_open_connections() {
         format!("--client-crl-file={}", crl.display()),
     ]);
     let (running, lines) = start(dir.path(), &format!("https://127.0.0.1:{client}"), &flags);
-    run(async {
+    block_on(async {
         let connect = async |serial: u64| {
             let pair = ours.issue("alice", "a", |params| params.serial_number = Some(serial.into()));
             let stream = ours.client(Some(&pair)).connect(client, "h2").await.expect("connected");
@@ -309,7 +297,7 @@ fn a_certificate_of_its_own_lasts() {
     for _ in 0..2 {
         let (running, _) = start(dir.path(), &urls, &["--auto-tls".to_owned()]);
         let pem = std::fs::read_to_string(dir.path().join("data/fixtures/client/cert.pem")).expect("kept");
-        run(async {
+        block_on(async {
             let trusting = Client::new(&pem, None, DEFAULT_VERSIONS);
             assert_eq!(soon(health(&trusting, client)).await.expect("let in"), "HTTP/1.1 200 OK");
         });
@@ -327,7 +315,7 @@ fn the_name_in_a_certificate_is_a_user() {
     let mut flags = files(&ours.issue("", "127.0.0.1", |_| {}), dir.path());
     flags.extend(["--client-cert-auth".to_owned(), format!("--trusted-ca-file={}", ca.display())]);
     let (_running, _lines) = start(dir.path(), &format!("https://127.0.0.1:{client_port}"), &flags);
-    run(async {
+    block_on(async {
         let connect = async |name: &str| {
             let stream =
                 ours.client(Some(&ours.issue(name, "a.local", |_| {}))).connect(client_port, "h2").await;
@@ -378,7 +366,7 @@ fn the_name_in_a_certificate_may_be_nobodys() {
     let mut flags = files(&ours.issue("", "127.0.0.1", |_| {}), dir.path());
     flags.push(format!("--trusted-ca-file={}", ca.display()));
     let (_running, lines) = start(dir.path(), &format!("https://127.0.0.1:{client_port}"), &flags);
-    run(async {
+    block_on(async {
         let client = ours.client(Some(&ours.issue("root", "a.local", |_| {})));
         let connection = Connection::over(client.connect(client_port, "h2").await.expect("let in")).await;
         let mut auth = AuthClient::new(connection.clone());
@@ -416,7 +404,7 @@ fn weak_cipher_suites_and_cas_are_skipped_with_a_warning() {
     let (running, lines) = start(dir.path(), &format!("https://127.0.0.1:{client}"), &flags);
     lines.find("never negotiated: TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA");
     assert!(lines.find("skipped a weak or unsupported CA certificate").contains("CN=root-rsa1024"));
-    run(async {
+    block_on(async {
         let alice = Client::new(&ours.pem, Some(&ours.issue("alice", "a", |_| {})), &[&TLS12]);
         let stream = alice.connect(client, "h2").await.expect("accepted");
         let suite = stream.get_ref().1.negotiated_cipher_suite().expect("negotiated").suite();

@@ -21,7 +21,7 @@ use crate::common::clients::keelsonpb::activity_client::ActivityClient;
 use crate::common::clients::v3electionpb::election_client::ElectionClient;
 use crate::common::clients::v3lockpb::lock_client::LockClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::put;
+use crate::common::kv::{put, range, watch_of, watch_request};
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::{page, soon};
 
@@ -72,10 +72,7 @@ async fn watch(
     end: &'static str,
     count: usize,
 ) -> tonic::Streaming<pb::WatchResponse> {
-    let create = pb::WatchCreateRequest { key: key.into(), range_end: end.into(), ..Default::default() };
-    let request =
-        pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
-    let requests = stream::iter(vec![request; count]).chain(stream::pending());
+    let requests = stream::iter(vec![watch_request(watch_of(key, end)); count]).chain(stream::pending());
     let mut responses = soon(WatchClient::new(channel).watch(requests)).await.expect("a stream").into_inner();
     for _ in 0..count {
         assert!(soon(responses.message()).await.expect("no error").expect("a response").created);
@@ -100,8 +97,7 @@ async fn offenders_on_other_members_come_first_and_a_silent_member_is_named() {
         soon(put(&heavy[n % 2], b"/registry/pods/bad/hot", vec![7; 64 * 1024])).await;
     }
     soon(put(&light, b"/registry/pods/good/\x1b[2J\xff", [7])).await;
-    let list =
-        pb::RangeRequest { key: "/registry/".into(), range_end: "/registry0".into(), ..Default::default() };
+    let list = range("/registry/", "/registry0");
     soon(KvClient::new(light).range(list)).await.expect("a list");
 
     let all = report(ports[0], &[]);

@@ -11,14 +11,15 @@ use server::backup::undo::{Options, Plan, Point, Selection, Source};
 use server::backup::{At, ExpiredKeys};
 use server::client::{Client, ClientOptions, interval};
 use server::diff::Change;
-use server::pb::{authpb, etcdserverpb as pb};
+use server::pb::etcdserverpb as pb;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::backups::expect;
+use crate::common::auth::enable_auth;
 use crate::common::hosts::Hosts;
 use crate::common::kv::put;
-use crate::common::program::keelson;
+use crate::common::program::{keelson, outcome};
 use crate::common::until;
 
 mod controllers;
@@ -44,9 +45,7 @@ impl Cluster {
     fn run(&self, words: impl AsRef<[u8]>) -> (bool, String) {
         let mut command = keelson(&[]);
         command.args(words.as_ref().split(|byte| *byte == b' ').map(std::ffi::OsStr::from_bytes));
-        let output =
-            command.args(["--endpoints", self.client.endpoint()]).current_dir(&self.dir).output().unwrap();
-        (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+        outcome(command.args(["--endpoints", self.client.endpoint()]).current_dir(&self.dir).output())
     }
 
     /// The keys that a command lists, in its order.
@@ -318,26 +317,8 @@ async fn a_user_needs_only_the_prefix_which_may_be_binary() {
         cluster.put(key, "old").await;
         cluster.delete(key).await;
     }
-    let mut auth = cluster.client.auth();
-    for name in ["root", "app"] {
-        auth.user_add(pb::AuthUserAddRequest {
-            name: name.into(),
-            password: "pw".into(),
-            ..Default::default()
-        })
-        .await
-        .unwrap();
-        auth.role_add(pb::AuthRoleAddRequest { name: name.into() }).await.unwrap();
-        auth.user_grant_role(pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() })
-            .await
-            .unwrap();
-    }
-    let ((key, range_end), perm_type) = (interval(b"\xfe"), authpb::permission::Type::Readwrite.into());
-    let perm = Some(authpb::Permission { perm_type, key, range_end });
-    auth.role_grant_permission(pb::AuthRoleGrantPermissionRequest { name: "app".into(), perm })
-        .await
-        .unwrap();
-    auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
+    enable_auth(cluster.members.connect(0).await, &[("root", "pw"), ("app", "pw")], Some(interval(b"\xfe")))
+        .await;
     expect(cluster.run(r"diff --user app:pw --rev 2.. --escaped --prefix \xfe\x01"), Ok("1 deleted"));
     expect(cluster.run(b"restore --user app:pw --before-delete --prefix=\xfe\x01"), Ok("1 recreated"));
     expect(

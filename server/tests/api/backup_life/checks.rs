@@ -7,11 +7,11 @@ use std::sync::Arc;
 use engine::KeyRange;
 use engine::disk::DirDisk;
 use server::backup::{At, BackupError, Catalogue, restore};
-use server::pb::etcdserverpb as pb;
 
 use super::cluster::{SPARE_SEGMENTS, eventually};
 use super::model::{Keys, Moment, Taken};
 use super::{DESCRIPTORS_MAX, Life};
+use crate::common::kv::range;
 
 /// The number of backups of a quiet member, with a put before each.
 const QUIET_BACKUPS: usize = 40;
@@ -155,7 +155,7 @@ impl Life {
 
     /// Asserts that member `n` serves the model's state.
     pub(super) async fn check_member(&self, n: usize) {
-        let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+        let all = range("\0", "\0");
         let got = self.cluster.call(n, async |client| client.kv().range(all.clone()).await).await;
         let keys = got.kvs.into_iter().map(|pair| (pair.key, (pair.value, pair.mod_revision))).collect();
         assert!(

@@ -19,6 +19,7 @@ use std::process::Command;
 use age::secrecy::ExposeSecret as _;
 use server::backup::{Catalogue, Identities};
 
+use crate::common::block_on;
 use cluster::Cluster;
 use model::Model;
 
@@ -32,8 +33,7 @@ const EVENTS: usize = 30;
 fn every_backup_restores_to_the_model() {
     if let Ok(seed) = std::env::var("BACKUP_SEED") {
         tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_ansi(false).init();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        return runtime.block_on(Life::new(seed.parse().unwrap()).run());
+        return block_on(Life::new(seed.parse().unwrap()).run());
     }
     let seeds = std::env::var("BACKUP_SEEDS").unwrap_or("2..4".to_owned());
     let (first, end) = seeds.split_once("..").expect("BACKUP_SEEDS is FIRST..END");

@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::disk::{DirDisk, Disk};
-use server::pb::etcdserverpb::{DefragmentRequest, RangeRequest};
+use server::pb::etcdserverpb::DefragmentRequest;
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::hosts::Hosts;
+use crate::common::kv::range;
 use crate::common::{Connection, eventually};
 
 const FLAGS: &str = "--log-segment-bytes=1MiB --quota-backend-bytes=64MiB --log-tail-bytes=0 \
@@ -64,11 +65,12 @@ impl Cluster {
     pub(super) async fn serves_all(&self, n: usize) {
         let read = async || {
             let stream = tokio::net::TcpStream::connect(self.hosts.address(n)).await.ok()?;
-            let all = RangeRequest { key: "/".into(), range_end: "0".into(), ..RangeRequest::default() };
             // A restart resets the connection, which the client reports by a panic.
-            tokio::spawn(async { KvClient::new(Connection::over(stream).await).range(all).await.ok() })
-                .await
-                .ok()?
+            tokio::spawn(async {
+                KvClient::new(Connection::over(stream).await).range(range("/", "0")).await.ok()
+            })
+            .await
+            .ok()?
         };
         let found = eventually("a read", read).await.into_inner().kvs;
         assert!(

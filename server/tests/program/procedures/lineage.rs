@@ -10,6 +10,7 @@ use super::recover::{GROUPS, number_after, resume_watch, run, run_at};
 use super::standby::{EXISTING, add_standby, until_replicated};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
+use crate::common::kv::deletion;
 use crate::common::{page, until};
 
 const BACKUP: &str = "backup --to backups";
@@ -77,8 +78,7 @@ async fn a_deletion_from_before_two_recoveries_is_found() {
         let mut hosts = Hosts::new(SHARED_FLAGS);
         hosts.start(0, 1, flags);
         let revision = hosts.put(0, "shop/a", "1").await;
-        let delete =
-            server::pb::etcdserverpb::DeleteRangeRequest { key: "shop/a".into(), ..Default::default() };
+        let delete = deletion("shop/a", "");
         let mut kv = KvClient::new(hosts.connect(0).await);
         kv.delete_range(delete).await.unwrap();
         for _ in 0..2 {

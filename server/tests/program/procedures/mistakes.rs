@@ -7,9 +7,9 @@ use super::recover::{GROUPS, number_after, resume_watch, run, run_at};
 use super::standby::{EXISTING, add_standby, until_replicated};
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::eventually;
 use crate::common::hosts::Hosts;
+use crate::common::kv::grant;
 use crate::common::program::READY;
 
 const BACKUP: &str = "backup --to backups --keep 1";
@@ -160,12 +160,7 @@ async fn an_undo_needs_force_after_any_change_but_not_after_a_mere_start() {
     let (mut hosts, undo) = (Hosts::new(SHARED_FLAGS), "recover --data-dir m0 --undo");
     hosts.start(0, 1, GROUPS);
     let revision = hosts.put(0, "key", "value").await;
-    let grant = async |hosts: &Hosts, id| {
-        LeaseClient::new(hosts.connect(0).await)
-            .lease_grant(pb::LeaseGrantRequest { id, ttl: 600 })
-            .await
-            .unwrap();
-    };
+    let grant = async |hosts: &Hosts, id| grant(&hosts.connect(0).await, id, 600).await;
     let add_user = async |hosts: &Hosts, name: &str| {
         let options = Some(server::pb::authpb::UserAddOptions { no_password: true });
         let user = pb::AuthUserAddRequest { name: name.into(), options, ..Default::default() };

@@ -5,11 +5,9 @@ use server::pb::etcdserverpb as pb;
 use super::SHARED_FLAGS;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
-use crate::common::clients::etcdserverpb::watch_client::WatchClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::put_leased;
+use crate::common::kv::{grant, next, open_watch, put_leased, watch_of};
 use crate::common::program::{READY, keelson};
-use crate::common::soon;
 
 pub(super) const GROUPS: &str = "--raft-groups=3 --raft-boundaries=b,l";
 
@@ -35,21 +33,8 @@ pub(super) fn number_after(output: &str, marker: &str) -> i64 {
 
 /// The compaction revision with which member 0 ends a watch from `start_revision`; 0 if it sends events.
 pub(super) async fn resume_watch(hosts: &Hosts, start_revision: i64) -> i64 {
-    let create = pb::WatchCreateRequest {
-        key: "a".into(),
-        range_end: "z".into(),
-        start_revision,
-        ..Default::default()
-    };
-    let request =
-        pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
-    let requests = futures_util::StreamExt::chain(
-        futures_util::stream::iter([request]),
-        futures_util::stream::pending(),
-    );
-    let mut responses = WatchClient::new(hosts.connect(0).await).watch(requests).await.unwrap().into_inner();
-    assert!(soon(responses.message()).await.unwrap().unwrap().created);
-    soon(responses.message()).await.unwrap().unwrap().compact_revision
+    let create = pb::WatchCreateRequest { start_revision, ..watch_of("a", "z") };
+    next(&mut open_watch(&hosts.connect(0).await, create).await).await.compact_revision
 }
 
 #[tokio::test]
@@ -99,8 +84,7 @@ async fn the_configuration_stays_and_backups_go_on() {
     let (mut hosts, flags) = (Hosts::new(SHARED_FLAGS), format!("{GROUPS} --max-cluster-version=5"));
     hosts.start(0, 1, &flags);
     let old = hosts.put(0, "key", "old").await;
-    let grant = pb::LeaseGrantRequest { id: 7, ttl: 600 };
-    LeaseClient::new(hosts.connect(0).await).lease_grant(grant).await.unwrap();
+    grant(&hosts.connect(0).await, 7, 600).await;
     put_leased(&hosts.connect(0).await, "key", "leased", 7).await;
     let user = pb::AuthUserAddRequest { name: "ada".into(), password: "secret".into(), ..Default::default() };
     AuthClient::new(hosts.connect(0).await).user_add(user).await.unwrap();

@@ -8,7 +8,7 @@ use crate::common::bolt::saved;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::{put_leased, try_put};
+use crate::common::kv::{deletion, grant, put_leased, try_put};
 use crate::common::program::READY;
 use crate::common::{soon, until};
 
@@ -32,10 +32,6 @@ fn set_policy(hosts: &Hosts, command: &str, policy: &str) {
     run(hosts, &format!("{command} set policy.yaml")).unwrap();
 }
 
-async fn grant(hosts: &Hosts, id: i64, ttl: i64) {
-    LeaseClient::new(hosts.connect(0).await).lease_grant(pb::LeaseGrantRequest { id, ttl }).await.unwrap();
-}
-
 /// Renews a lease, and returns its time to live.
 async fn renew(hosts: &Hosts, id: i64) -> i64 {
     let requests = futures_util::stream::iter([pb::LeaseKeepAliveRequest { id }]);
@@ -50,7 +46,7 @@ async fn members_agree_on_a_higher_revision_end_the_sessions_and_keep_the_polici
         set_policy(&hosts, "policy", QUOTA);
         set_policy(&hosts, "ranges policy", "ranges_max: 77\n");
         hosts.put(0, "/tenant/a", "").await;
-        grant(&hosts, 7, 600).await;
+        grant(&hosts.connect(0).await, 7, 600).await;
         put_leased(&hosts.address(0), "lock", "held", 7).await;
         run(&hosts, "backup --to backups").unwrap();
         run(&hosts, "backup --to clean --clean").unwrap();
@@ -90,7 +86,7 @@ async fn the_keys_of_an_ended_session_live_out_their_time_also_across_a_restart(
     for (step, flags) in [("restore", ""), ("recover", GROUPS)] {
         let mut hosts = Hosts::new(&format!("{SHARED_FLAGS} {flags}")).found(1);
         for (id, ttl) in [(7, 600), (8, 10)] {
-            grant(&hosts, id, ttl).await;
+            grant(&hosts.connect(0).await, id, ttl).await;
             put_leased(&hosts.address(0), format!("lock/{id}"), "held", id).await;
         }
         run(&hosts, "backup --to backups").unwrap();
@@ -110,7 +106,7 @@ async fn the_keys_of_an_ended_session_live_out_their_time_also_across_a_restart(
         };
         until(is_expired).await;
         assert!(hosts.get(0, "lock/7").await.is_some(), "{step}");
-        grant(&hosts, 8, 600).await;
+        grant(&hosts.connect(0).await, 8, 600).await;
         assert_eq!(renew(&hosts, 8).await, 600, "{step}: a new session");
     }
 }
@@ -181,8 +177,7 @@ async fn an_undo_does_not_bring_back_what_a_restore_has_rolled_back() {
     lose(&mut hosts, 0..1);
     create(&hosts, 0, 1, &format!("restore --from=backups --at={good}"));
     hosts.start(0, 1, "");
-    let delete = pb::DeleteRangeRequest { key: "app/good".into(), ..Default::default() };
-    KvClient::new(hosts.connect(0).await).delete_range(delete).await.unwrap();
+    KvClient::new(hosts.connect(0).await).delete_range(deletion("app/good", "")).await.unwrap();
     run(&hosts, "backup --to backups").unwrap();
     run(&hosts, "restore --from backups --prefix app/ --before-delete").unwrap();
     assert_eq!([hosts.get(0, "app/good").await, hosts.get(0, "app/bad").await], [Some("1".to_owned()), None]);

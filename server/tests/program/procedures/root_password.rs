@@ -4,6 +4,7 @@ use server::pb::etcdserverpb as pb;
 use tonic::Code;
 
 use super::SHARED_FLAGS;
+use crate::common::auth::enable_auth;
 use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
@@ -30,13 +31,7 @@ async fn the_owner_of_a_member_resets_the_root_password_with_a_temporary_ca() {
         (0..count).for_each(|n| hosts.spawn(n, count, "--bcrypt-cost=4"));
         (0..count).for_each(|n| drop(hosts.logs(n, READY)));
         hosts.put(0, "key", "value").await;
-        let mut auth = AuthClient::new(hosts.connect(0).await);
-        let user =
-            pb::AuthUserAddRequest { name: "root".into(), password: "lost".into(), ..Default::default() };
-        auth.user_add(user).await.unwrap();
-        let grant = pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
-        auth.user_grant_role(grant).await.unwrap();
-        auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
+        enable_auth(hosts.connect(0).await, &[("root", "lost")], None).await;
         hosts.stop(0);
 
         let (ca, port) = (Authority::new("rescue"), port());

@@ -8,11 +8,11 @@ use std::path::Path;
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 
 use super::{FORCE, SHARED_FLAGS};
-use crate::common::eventually;
 use crate::common::hosts::Hosts;
 use crate::common::program::READY;
+use crate::common::{block_on, eventually};
 use crate::corruption::cluster::Fault;
-use crate::restore::{block_on, etcd_directory, sources};
+use crate::restore::{etcd_directory, sources};
 
 /// Records the reads in one directory.
 struct Reads(OwnedFd);

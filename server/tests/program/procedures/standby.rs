@@ -10,7 +10,7 @@ use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::put_leased;
+use crate::common::kv::{grant, put_leased};
 use crate::common::program::port;
 use crate::common::scrape::Scrape;
 use crate::common::{eventually, page};
@@ -51,8 +51,7 @@ async fn it_has_the_keys_users_and_leases_from_its_absence_after_the_site_is_los
     for is_forced in [false, true] {
         let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
         add_standby(&mut hosts).await;
-        let grant = pb::LeaseGrantRequest { id: 7, ttl: TTL };
-        LeaseClient::new(hosts.connect(0).await).lease_grant(grant).await.unwrap();
+        grant(&hosts.connect(0).await, 7, TTL).await;
         put_leased(&hosts.connect(0).await, "lock", "held", 7).await;
         until_replicated(&hosts, "lock").await;
 

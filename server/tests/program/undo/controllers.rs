@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Cluster, SHOP, object};
 use crate::backups::expect;
-use crate::common::program::{Running, keelson};
+use crate::common::program::{Running, keelson, outcome};
 use crate::common::until;
 
 const LEASE: &str = "/registry/leases/kube-system/kube-controller-manager";
@@ -50,10 +50,7 @@ impl Cluster {
         self.lead("old").await;
         let child = self.restore_command(flags).spawn().unwrap();
         until(async || self.lease().await["holderIdentity"] != "old").await;
-        || {
-            let output = child.wait_with_output().unwrap();
-            (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
-        }
+        || outcome(child.wait_with_output())
     }
 
     async fn await_release(&self) {
