@@ -21,6 +21,31 @@ reject() {
   exit 2
 }
 
+# need_number NAME VALUE
+need_number() { [[ $2 =~ ^[1-9][0-9]{0,5}$ ]] || reject "$1 must be a number from 1 to 999999"; }
+
+# parse_options 'RULE...' ARGUMENT...: sets the script's variables. An argument without a rule prints the usage. The rules:
+#   --keys=KEYS           KEYS gets the option's value
+#   --keys=#KEYS          the same, checked by need_number
+#   --clear:SCHEME=http   the option has no value, and makes this assignment
+#   --+FLAGS              the arguments after -- are appended to the array FLAGS
+parse_options() {
+  local -a rules
+  local rule
+  read -ra rules <<<"$1"
+  shift
+  while [ $# -gt 0 ]; do
+    for rule in "${rules[@]}" ''; do [[ ${rule%%[=:+]*} != "$1" ]] || break; done
+    case ${rule#"$1"} in
+    =#*) need_number "$1" "${2:-}"; printf -v "${rule#*=#}" %s "$2"; shift 2 ;;
+    =*) [ $# -gt 1 ] || usage; printf -v "${rule#*=}" %s "$2"; shift 2 ;;
+    :*) declare -g "${rule#*:}"; shift ;;
+    +*) local -n remaining=${rule#*+}; remaining+=("${@:2}"); break ;;
+    *) usage ;;
+    esac
+  done
+}
+
 # need HOW PROGRAM...: each program, a path or a name in PATH, must exist. HOW says how to get it.
 need() {
   local program

@@ -13,13 +13,7 @@ set -euo pipefail
 cd "$ROOT"
 : "${SERVER:=target/release/keelson}" "${LOAD:=target/release/keelson-load}" "${PORT:=21390}"
 KEYS=10000000 MAX_MS=1000
-while [ $# -gt 0 ]; do
-  case $1 in
-  --keys) KEYS=${2:-}; shift 2 || usage ;;
-  --max-ms) MAX_MS=${2:-}; shift 2 || usage ;;
-  *) usage ;;
-  esac
-done
+parse_options '--keys=KEYS --max-ms=MAX_MS' "$@"
 [[ $KEYS =~ ^[1-9][0-9]{3,8}$ ]] || reject "--keys must be a number from 1000 to 999999999"
 [[ $MAX_MS =~ ^[1-9][0-9]{0,6}$ ]] || reject "--max-ms must be a number from 1 to 9999999"
 need "cargo build --release" "$SERVER" "$LOAD"

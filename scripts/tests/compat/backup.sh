@@ -13,12 +13,7 @@ set -euo pipefail
 cd "$ROOT"
 : "${BIN:=target/release}"
 keys=20000
-while [ $# -gt 0 ]; do
-  case $1 in
-  --keys) keys=$2; shift 2 ;;
-  *) usage ;;
-  esac
-done
+parse_options '--keys=keys' "$@"
 work=$(mktemp -d) port=${PORT:-$(random_port)} pids=()
 trap 'stop_processes TERM "${pids[@]}"; rm -rf "$work"' EXIT
 serve() { start_member "$@" --log-level error; pids+=("$MEMBER_PID"); }

@@ -14,13 +14,7 @@ cd "$ROOT"
 : "${BIN:=target/release}" "${PORT:=$(random_port)}"
 : "${LOAD:=$BIN}"
 keys=20000 rate=1000
-while [ $# -gt 0 ]; do
-  case $1 in
-  --keys) keys=$2; shift 2 ;;
-  --rate) rate=$2; shift 2 ;;
-  *) usage ;;
-  esac
-done
+parse_options '--keys=keys --rate=rate' "$@"
 work=$(mktemp -d) failed=0 pids=()
 trap 'stop_processes TERM "${pids[@]}"; rm -rf "$work"' EXIT
 old=$PORT new=$((PORT + 2)) back=$((PORT + 4))

@@ -13,12 +13,7 @@ set -euo pipefail
 cd "$ROOT"
 : "${BIN:=target/release}" "${PORT:=$(random_port)}"
 puts=20000
-while [ $# -gt 0 ]; do
-  case $1 in
-  --puts) puts=$2; shift 2 ;;
-  *) usage ;;
-  esac
-done
+parse_options '--puts=puts' "$@"
 work=$(mktemp -d) failed=0 lease='' etcd='' keelson=''
 trap 'stop_processes TERM "$etcd" "$keelson"; rm -rf "$work"' EXIT
 MEMBER_LOG=$work/log

@@ -16,16 +16,7 @@ set -euo pipefail
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 RUNS=5 SEED=1 PROFILE=kubernetes OPERATIONS=60000 GROUP_COUNT=1 FLAGS=()
-while [ $# -gt 0 ]; do
-  case $1 in
-  --runs) RUNS=$2; shift 2 ;;
-  --seed) SEED=$2; shift 2 ;;
-  --profile) PROFILE=$2; shift 2 ;;
-  --operations) OPERATIONS=$2; shift 2 ;;
-  --groups) GROUP_COUNT=$2; shift 2 ;;
-  *) usage ;;
-  esac
-done
+parse_options '--runs=RUNS --seed=SEED --profile=PROFILE --operations=OPERATIONS --groups=GROUP_COUNT' "$@"
 [ "$GROUP_COUNT" = 1 ] || FLAGS=(--raft-groups "$GROUP_COUNT")
 : "${SERVER:=target/release/keelson}" "${SIMTEST:=target/release/simtest}" "${PORT:=24890}"
 need "scripts/peers/etcd.sh builds it" "$PEERS/bin/etcdctl"

@@ -13,14 +13,7 @@ set -euo pipefail
 cd "$ROOT"
 PORT=${PORT:-25490}
 ROUNDS=12 GROUP_COUNT=3 EXTRA=()
-while [ $# -gt 0 ]; do
-  case $1 in
-  --rounds) need_number "$1" "${2:-}"; ROUNDS=$2; shift 2 ;;
-  --groups) need_number "$1" "${2:-}"; GROUP_COUNT=$2; shift 2 ;;
-  --) EXTRA=("${@:2}"); break ;;
-  *) usage ;;
-  esac
-done
+parse_options '--rounds=#ROUNDS --groups=#GROUP_COUNT --+EXTRA' "$@"
 [ "$ROUNDS" -ge 8 ] || reject "--rounds must be at least 8: the directories grow at first"
 FLAGS=(--raft-groups "$GROUP_COUNT" --raft-boundaries "/load/1,/load/2,/load/3,/load/4" --kept-log-bytes 8MiB --log-segment-bytes 2MiB
   --memtable-bytes 256KiB "${EXTRA[@]}")

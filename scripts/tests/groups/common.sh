@@ -5,9 +5,6 @@
 . "$(dirname "${BASH_SOURCE[0]}")/../../lib.sh"
 need "install it" curl jq
 
-# need_number NAME VALUE
-need_number() { [[ $2 =~ ^[1-9][0-9]{0,5}$ ]] || reject "$1 must be a number from 1 to 999999"; }
-
 # prepare_run: sets SERVER, LOAD and DIR. At the end, the cluster and the processes in HELPERS are stopped, and DIR is removed unless there
 # are findings or KEEP is set.
 prepare_run() {

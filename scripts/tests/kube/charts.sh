@@ -14,13 +14,7 @@ cd "$ROOT"
 export APIPORT=${APIPORT:-24030}
 : "${HELM:=$PEERS/bin/helm}"
 UPDATE='' SERVER=''
-while [ $# -gt 0 ]; do
-  case $1 in
-  --update) UPDATE=1; shift ;;
-  --server) SERVER=1; shift ;;
-  *) usage ;;
-  esac
-done
+parse_options '--update:UPDATE=1 --server:SERVER=1' "$@"
 need "scripts/peers/helm.sh builds it" "$HELM"
 WORK=$(mktemp -d "${TMPDIR:-/tmp}/keelson-charts.XXXXXX")
 export RUN=$WORK/kube

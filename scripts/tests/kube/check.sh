@@ -16,14 +16,7 @@ cd "$ROOT"
 export APIPORT=${APIPORT:-26543}
 PORT=${PORT:-24990}
 NODE_COUNT=100 PODS=200 KILL=1
-while [ $# -gt 0 ]; do
-  case $1 in
-  --nodes) NODE_COUNT=$2; shift 2 ;;
-  --pods) PODS=$2; shift 2 ;;
-  --no-kill) KILL=; shift ;;
-  *) usage ;;
-  esac
-done
+parse_options '--nodes=NODE_COUNT --pods=PODS --no-kill:KILL=' "$@"
 . scripts/tests/kube/common.sh
 CLIENT=http://127.0.0.1:$PORT
 MEMBER_LOG=$DIR/server.log

@@ -14,17 +14,7 @@ set -euo pipefail
 cd "$ROOT"
 export APIPORT=${APIPORT:-26643}
 PORT=${PORT:-24790} ROUNDS=2 NODE_COUNT=150 PODS=600 RESTARTS=3 REST=60 WITHOUT_ETCD=
-while [ $# -gt 0 ]; do
-  case $1 in
-  --rounds) ROUNDS=$2; shift 2 ;;
-  --nodes) NODE_COUNT=$2; shift 2 ;;
-  --pods) PODS=$2; shift 2 ;;
-  --restarts) RESTARTS=$2; shift 2 ;;
-  --rest) REST=$2; shift 2 ;;
-  --without-etcd) WITHOUT_ETCD=1; shift ;;
-  *) usage ;;
-  esac
-done
+parse_options '--rounds=ROUNDS --nodes=NODE_COUNT --pods=PODS --restarts=RESTARTS --rest=REST --without-etcd:WITHOUT_ETCD=1' "$@"
 . scripts/tests/kube/common.sh
 
 # Ends once all pods are there and run, and none of the replaced ones is left.

@@ -12,13 +12,7 @@ set -euo pipefail
 cd "$ROOT"
 export APIPORT=${APIPORT:-26543}
 PORT=${PORT:-24990} NODE_COUNT=50 PODS=100
-while [ $# -gt 0 ]; do
-  case $1 in
-  --nodes) NODE_COUNT=$2; shift 2 ;;
-  --pods) PODS=$2; shift 2 ;;
-  *) usage ;;
-  esac
-done
+parse_options '--nodes=NODE_COUNT --pods=PODS' "$@"
 . scripts/tests/kube/common.sh
 CLIENT=http://127.0.0.1:$PORT MEMBER_LOG=$DIR/server.log
 start() { start_member "$PORT" "$@" || { finding "the server did not start"; exit 1; }; }

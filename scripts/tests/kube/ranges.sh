@@ -16,14 +16,7 @@ cd "$ROOT"
 export APIPORT=${APIPORT:-26943} APISERVER_ONLY=1 APISERVER_EXTRA="--etcd-compaction-interval=30s ${APISERVER_EXTRA:-}"
 PORT=${PORT:-25590}
 MEGABYTES=40 TIMEOUT=300 FLAGS=(--raft-groups 3)
-while [ $# -gt 0 ]; do
-  case $1 in
-  --megabytes) need_number "$1" "${2:-}"; MEGABYTES=$2; shift 2 ;;
-  --timeout) need_number "$1" "${2:-}"; TIMEOUT=$2; shift 2 ;;
-  --) FLAGS+=("${@:2}"); break ;;
-  *) usage ;;
-  esac
-done
+parse_options '--megabytes=#MEGABYTES --timeout=#TIMEOUT --+FLAGS' "$@"
 [ "$MEGABYTES" -ge 10 ] || reject "--megabytes must be at least 10, or nothing splits"
 . scripts/tests/kube/common.sh
 API=https://127.0.0.1:$APIPORT/api/v1 OBJECTS=$((10 * MEGABYTES)) THRESHOLD=$((8 << 20))

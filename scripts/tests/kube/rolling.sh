@@ -15,15 +15,7 @@ cd "$ROOT"
 export APIPORT=${APIPORT:-26663}
 PORT=${PORT:-24820}
 NODE_COUNT=20 PODS=60 SCHEME=https FLAGS=()
-while [ $# -gt 0 ]; do
-  case $1 in
-  --nodes) NODE_COUNT=$2; shift 2 ;;
-  --pods) PODS=$2; shift 2 ;;
-  --clear) SCHEME=http; shift ;;
-  --) shift; FLAGS=("$@"); break ;;
-  *) usage ;;
-  esac
-done
+parse_options '--nodes=NODE_COUNT --pods=PODS --clear:SCHEME=http --+FLAGS' "$@"
 . scripts/tests/kube/common.sh
 ENDPOINTS=$(client_urls)
 if [ "$SCHEME" = https ]; then

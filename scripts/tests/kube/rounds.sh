@@ -17,17 +17,7 @@ cd "$ROOT"
 export APIPORT=${APIPORT:-26643}
 PORT=${PORT:-24790}
 MINUTES=20 EVERY=20 NODE_COUNT=20 PODS=60 GROUP_COUNT=1 FLAGS=()
-while [ $# -gt 0 ]; do
-  case $1 in
-  --minutes) MINUTES=$2; shift 2 ;;
-  --every) EVERY=$2; shift 2 ;;
-  --nodes) NODE_COUNT=$2; shift 2 ;;
-  --pods) PODS=$2; shift 2 ;;
-  --groups) GROUP_COUNT=$2; shift 2 ;;
-  --) shift; FLAGS=("$@"); break ;;
-  *) usage ;;
-  esac
-done
+parse_options '--minutes=MINUTES --every=EVERY --nodes=NODE_COUNT --pods=PODS --groups=GROUP_COUNT --+FLAGS' "$@"
 [ "$GROUP_COUNT" = 1 ] || FLAGS+=(--raft-groups "$GROUP_COUNT")
 . scripts/tests/kube/common.sh
 ENDPOINTS=$(client_urls)

@@ -20,15 +20,7 @@ PORT=${PORT:-25390}
 # An idle watch resumes from its last progress notification, which must be newer than the last compaction. Space comes back in whole
 # segments, and the default size is more than all data here.
 MEGABYTES=40 PODS=30 TIMEOUT=90 FLAGS=(--watch-progress-notify-interval 2s --log-segment-bytes 1MiB)
-while [ $# -gt 0 ]; do
-  case $1 in
-  --megabytes) need_number "$1" "${2:-}"; MEGABYTES=$2; shift 2 ;;
-  --pods) need_number "$1" "${2:-}"; PODS=$2; shift 2 ;;
-  --timeout) need_number "$1" "${2:-}"; TIMEOUT=$2; shift 2 ;;
-  --) FLAGS+=("${@:2}"); break ;;
-  *) usage ;;
-  esac
-done
+parse_options '--megabytes=#MEGABYTES --pods=#PODS --timeout=#TIMEOUT --+FLAGS' "$@"
 [ "$MEGABYTES" -ge 10 ] || reject "--megabytes must be at least 10, or the freed space does not show"
 need "scripts/peers/kube.sh builds it" "$PEERS/bin/kube-controller-manager"
 need "scripts/peers/etcd.sh builds it" "$PEERS/bin/etcdctl"

@@ -18,13 +18,7 @@ cd "$ROOT"
 export APIPORT=${APIPORT:-26943} APISERVER_EXTRA=--etcd-compaction-interval=0
 PORT=${PORT:-24790}
 DURATION=90 NODES=12
-while [ $# -gt 0 ]; do
-  case $1 in
-  --seconds) DURATION=${2:-}; shift 2 || usage ;;
-  --nodes) NODES=${2:-}; shift 2 || usage ;;
-  *) usage ;;
-  esac
-done
+parse_options '--seconds=DURATION --nodes=NODES' "$@"
 [[ $DURATION =~ ^[1-9][0-9]{0,3}$ ]] || reject "--seconds must be a number from 1 to 9999"
 [[ $NODES =~ ^[1-9][0-9]?$ ]] || reject "--nodes must be a number from 1 to 99"
 [ -w "$(dirname "$FILE")" ] && [ ! -d "$FILE" ] || reject "cannot write $FILE: name a file in a writable directory"

@@ -13,14 +13,7 @@ set -euo pipefail
 cd "$ROOT"
 : "${PORT:=25490}" "${SERVER:=target/release/keelson}" "${SIMTEST:=target/release/simtest}"
 OPERATIONS=20000 SEED=1 EXTRA=() CLUSTER_OPTIONS=(--members 9)
-while [ $# -gt 0 ]; do
-  case $1 in
-  --operations) need_number "$1" "${2:-}"; OPERATIONS=$2; shift 2 ;;
-  --seed) need_number "$1" "${2:-}"; SEED=$2; shift 2 ;;
-  --) EXTRA=("${@:2}"); break ;;
-  *) usage ;;
-  esac
-done
+parse_options '--operations=#OPERATIONS --seed=#SEED --+EXTRA' "$@"
 need "cargo build --release" "$SERVER" "$SIMTEST"
 # No load generator is needed.
 LOAD=$SIMTEST prepare_run
