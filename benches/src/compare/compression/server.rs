@@ -2,18 +2,13 @@
 
 #![allow(clippy::disallowed_methods, reason = "reports of real programs")]
 
-use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use prost::Message as _;
-
 use super::{Contender, Figures, Options};
-use crate::client::wire::{StatusRequest, StatusResponse, frame, path};
+use crate::client::wire::StatusResponse;
 use crate::client::{Connection, Failure};
-use crate::compare::members::{Members, endpoint};
+use crate::compare::members::{Members, endpoint, wait_for};
 use crate::compare::samples::Side;
 use crate::compare::upkeep::{metric_sum, scrape};
 use crate::compare::{runner, trial};
@@ -73,8 +68,7 @@ impl Server {
     }
 
     pub(super) async fn status(&self) -> Result<StatusResponse, Failure> {
-        let mut connection = Connection::open(&endpoint(self.port)).await?;
-        Ok(StatusResponse::decode(connection.unary(path::STATUS, frame(&StatusRequest {})).await?)?)
+        Connection::open(&endpoint(self.port)).await?.status().await
     }
 
     /// Bytes of the leader's index, and of the values that it references.
@@ -88,7 +82,7 @@ impl Server {
 
     /// Bytes of a member's directory, on average.
     pub(super) fn disk_bytes(&self) -> u64 {
-        trial::disk_bytes(&self.options.data(self.side)) / u64::from(self.options.members)
+        trial::disk_bytes(&self.options.data(self.side), "") / u64::from(self.options.members)
     }
 
     /// CPU time of the threads that are alive.
@@ -110,7 +104,7 @@ impl Server {
         Ok(Counters {
             cpu_nanos: self.members.processes().total_cpu_nanos()? as f64,
             device_bytes: device_written_bytes().ok_or_else(|| missing("/sys/block"))? as f64,
-            segment_bytes: segment_bytes(&self.options.data(self.side)) as f64,
+            segment_bytes: trial::disk_bytes(&self.options.data(self.side), ".seg") as f64,
             logged_bytes: metric_sum(&metrics, "keelson_engine_logged_bytes_total"),
             peer_bytes,
         })
@@ -156,18 +150,6 @@ pub(super) async fn drive<W: Work + 'static>(
         return Err(Failure::Transport(format!("requests failed: {:?}", tally.errors)));
     }
     Ok(tally)
-}
-
-fn segment_bytes(directory: &Path) -> u64 {
-    const BLOCK_BYTES: u64 = 512;
-    let bytes = |entry: fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => segment_bytes(&entry.path()),
-        Ok(metadata) if entry.path().extension().is_some_and(|it| it == "seg") => {
-            metadata.blocks() * BLOCK_BYTES
-        }
-        _ => 0,
-    };
-    fs::read_dir(directory).into_iter().flatten().flatten().map(bytes).sum()
 }
 
 #[cfg(test)]
