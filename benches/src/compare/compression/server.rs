@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::{Contender, Figures, Options};
 use crate::client::wire::StatusResponse;
 use crate::client::{Connection, Failure};
-use crate::compare::members::{Members, endpoint, wait_for};
+use crate::compare::members::{Members, endpoint};
 use crate::compare::samples::Side;
 use crate::compare::upkeep::{metric_sum, scrape};
 use crate::compare::{runner, trial};
