@@ -276,14 +276,14 @@ def commands(binary: str, words: list[str]) -> set[str]:
 def surface(release: str, cluster: Cluster) -> set[str]:
     """Candidates for subcommands and routes come from the release's source; its binary confirms them."""
     lines = commands(cluster.binary, [])
-    for command in re.findall(r'^ {8}"(\w+)" => ', source(release, "server/src/commands/mod.rs"), re.MULTILINE):
+    for command in re.findall(r'^ {8}"(\w+)" => ', source(release, "server/tools/src/commands/mod.rs"), re.MULTILINE):
         if command != "help":
             lines |= commands(cluster.binary, [command])
-    paths = re.findall(r'\.route\("([^"{]+)"', source(release, "server/src/http/mod.rs"))
+    paths = re.findall(r'\.route\("([^"{]+)"', source(release, "server/member/src/http/mod.rs"))
     lines |= {f"peer-route {path}" for path in paths if cluster.peer_status(path) != 404}
     paths += ["/debug/pprof/", "/debug/pprof/profile?seconds=1"]
     paths += [f"/{page}/{check}" for page in ("livez", "readyz") for check in re.findall(r"\[\+\](\w+)", cluster.page(f"/{page}?verbose")[1])]
-    gateway = re.findall(r'^    \("([^"]+)", Method', source(release, "server/src/gateway/routes.rs"), re.MULTILINE)
+    gateway = re.findall(r'^    \("([^"]+)", Method', source(release, "server/member/src/gateway/routes.rs"), re.MULTILINE)
     paths += [f"/{version}/{path}" for version in ("v3", "v3beta") for path in gateway]
     lines |= {f"route {path}" for path in paths if cluster.page(path)[0] not in (None, 404)}
     return lines | metrics(cluster, "metric")
@@ -437,7 +437,7 @@ def record_release(release: str, binary: str, port: int, out: Path) -> set[str]:
         compacted = fill(cluster, "--enable-pprof", f"--listen-status-urls=http://127.0.0.1:{port + 1}")
         lines |= surface(release, cluster)
         # Not the page's asset files, which only the page itself requests.
-        paths = ["/", *re.findall(r'\.route\("([^"]+)"', source(release, "server/src/http/status/mod.rs"))]
+        paths = ["/", *re.findall(r'\.route\("([^"]+)"', source(release, "server/member/src/http/status/mod.rs"))]
         lines |= {f"status-route {path}" for path in paths if cluster.page(path, port + 1)[0] not in (None, 404)}
         save(cluster, out, "one-member", compacted)
     with Cluster(binary, port, 6) as cluster:

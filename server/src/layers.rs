@@ -1,16 +1,26 @@
-//! Tests the layering of this crate: every file must belong to a layer, and must not import from a higher
-//! one. The rule applies to test code too.
+//! Tests the layering of the server's crates: every file must belong to a layer, and must not import from a
+//! higher one. The rule applies to test code too.
 
 use std::path::{Path, PathBuf};
 
-/// The crate's layers, lowest first. A module belongs to the first layer that contains it.
-const LAYERS: &str = "util errors values runtime logging net descriptors data_dir tls protocol bolt auth client discovery config peers \
-    metrics api gateway http settings tools \
-    serve::startup serve::request serve::connection serve::member serve::shard serve::directory_checks \
-    serve::listeners serve::launch serve::home serve commands";
+/// The layers of each crate, lowest first. A module belongs to the first layer that contains it.
+const CRATES: [(&str, &str); 3] = [
+    (
+        "base",
+        "mutate util errors values runtime logging net descriptors data_dir tls protocol bolt auth client \
+         discovery config peers settings wal import recover",
+    ),
+    (
+        "member",
+        "metrics api gateway http serve::startup serve::request serve::connection serve::member serve::shard \
+         serve::directory_checks serve::listeners serve::launch serve::home serve",
+    ),
+    ("tools", "scan leases accounts kube follow diff backup migrate mirror salvage commands"),
+];
 
 fn level(path: &[&str]) -> Option<usize> {
-    LAYERS.split(' ').position(|layer| path.starts_with(&layer.split("::").collect::<Vec<_>>()))
+    let mut layers = CRATES.iter().flat_map(|(_, layers)| layers.split(' '));
+    layers.position(|layer| path.starts_with(&layer.split("::").collect::<Vec<_>>()))
 }
 
 /// The paths that the path or `use` tree at the start of `text` names.
@@ -40,6 +50,9 @@ fn violations(module: &[&str], source: &str) -> Vec<String> {
     let tests_start = code.find("mod tests {").unwrap_or(code.len());
     let starts = code.match_indices("crate::").chain(code.match_indices("super::"));
     let mut found = Vec::new();
+    if code.contains("server_base::") {
+        found.push(format!("{} names server_base; import its layers in lib.rs", module.join("::")));
+    }
     for (at, _) in starts.filter(|(at, _)| !code[..*at].ends_with("::") && !code[..*at].ends_with("pub(in "))
     {
         for path in paths(&code[at..]) {
@@ -67,21 +80,24 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn no_layer_imports_one_above_it() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut found = Vec::new();
-    for file in files(&root) {
-        let Some(name) = file.strip_prefix(&root).unwrap().to_str().unwrap().strip_suffix(".rs") else {
-            continue;
-        };
-        if !name.contains('/') {
-            assert!(["layers", "lib", "main"].contains(&name), "{name}.rs belongs in a directory");
-            continue;
+    for (directory, _) in CRATES {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory).join("src");
+        for file in files(&root) {
+            let name = file.strip_prefix(&root).unwrap().to_str().unwrap().strip_suffix(".rs");
+            let Some(name) = name.filter(|name| *name != "lib") else { continue };
+            let module: Vec<&str> = name.trim_end_matches("/mod").split('/').collect();
+            assert!(level(&module).is_some(), "give {name} its place in CRATES");
+            found.extend(violations(&module, &std::fs::read_to_string(&file).unwrap()));
         }
-        let module: Vec<&str> = name.trim_end_matches("/mod").split('/').collect();
-        assert!(level(&module).is_some(), "give {name} its place in LAYERS");
-        found.extend(violations(&module, &std::fs::read_to_string(&file).unwrap()));
     }
     assert!(found.is_empty(), "imports that break the layering:\n{}", found.join("\n"));
+}
+
+#[test]
+fn the_member_and_the_tools_do_not_depend_on_each_other() {
+    assert!(!include_str!("../member/Cargo.toml").contains("server-tools"));
+    assert!(!include_str!("../tools/Cargo.toml").contains("server-member"));
 }
 
 #[test]
@@ -95,6 +111,7 @@ fn each_way_of_importing_upward_is_detected() {
         ("use super::super::member::Member;", 1, "a relative path"),
         ("mod tests { use crate::serve::Member; }", 1, "in a test"),
         ("use crate::pb;", 1, "through the root"),
+        ("use server_base::tls;", 1, "through the lower crate"),
     ] {
         assert_eq!(violations(&["serve", "request", "front"], source).len(), want, "{why}");
     }

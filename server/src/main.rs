@@ -1,12 +1,17 @@
 //! The entry point of `keelson`: runs a subcommand, or reads the configuration, sets up logging and serves
 //! until shutdown.
+//!
+//! The work is done by three crates: `server-member` is the running member, `server-tools` has the
+//! subcommands, and `server-base` has what both need. The member and the tools do not depend on each other.
 
-mod commands;
+#[cfg(test)]
+mod layers;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use server::config::{self, Invocation};
+use server_base::config::{self, Invocation};
+use server_tools::commands;
 
 /// mimalloc replaces glibc's allocator, which grows the heaps of all threads but the first page by page,
 /// which costs a system call per put. Set only in the binary, so that users of the library choose
@@ -32,7 +37,7 @@ fn main() -> ExitCode {
         }
         Err(error) => return refuse(&error),
     };
-    let log = match server::logging::init(&config.log) {
+    let log = match server_base::logging::init(&config.log) {
         Ok(guard) => guard,
         Err(error) => return refuse(&error),
     };
@@ -49,7 +54,7 @@ fn main() -> ExitCode {
     for notice in &config.notices {
         notice.log();
     }
-    match server::serve::run(&config, release_memory) {
+    match server_member::serve::run(&config, release_memory) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(%error, "exiting after a fatal error");

@@ -25,8 +25,8 @@ use common::topology::{Topology, allow_large_requests, topology};
 use common::{Connection, Running, page, served_with, settings, soon, until};
 use futures_util::{StreamExt as _, stream};
 use pb::request_op::Request::{RequestDeleteRange, RequestPut, RequestRange};
-use server::pb::authpb::Permission;
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::authpb::Permission;
+use server_base::protocol::pb::etcdserverpb as pb;
 use tonic::{Request, Streaming};
 
 /// With groups or sets, neighbouring prefixes have different owners.
@@ -347,7 +347,7 @@ async fn with_permissions(connection: &Connection) -> (String, i64) {
         let grant = pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() };
         auth.user_grant_role(grant).await.expect("granted");
     }
-    let perm_type = server::pb::authpb::permission::Type::Readwrite.into();
+    let perm_type = server_base::protocol::pb::authpb::permission::Type::Readwrite.into();
     let perm = Some(Permission { perm_type, key: all().key, range_end: all().range_end });
     auth.role_grant_permission(pb::AuthRoleGrantPermissionRequest { name: "user".into(), perm })
         .await

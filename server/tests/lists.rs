@@ -8,7 +8,7 @@ use common::clients::etcdserverpb::kv_client::KvClient;
 use common::clients::etcdserverpb::watch_client::WatchClient;
 use common::{Connection, resident_bytes, served, soon};
 use http_body_util::BodyExt as _;
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::body::Body;
 use tower::Service as _;

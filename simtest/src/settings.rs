@@ -3,8 +3,8 @@
 
 use std::ffi::OsString;
 
-use server::config::{self, Invocation};
-use server::serve::Settings;
+use server_base::config::{self, Invocation};
+use server_base::settings::Settings;
 
 /// The settings of a server that is given `flags`, written as on its command line.
 ///

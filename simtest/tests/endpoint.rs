@@ -1,7 +1,7 @@
 //! Runs the workload over gRPC against an in-process server, and checks every response, watch and lease.
 
 use clap::ValueEnum as _;
-use server::serve::Server;
+use server_member::serve::Server;
 use simtest::checkers::GUARANTEES;
 use simtest::cli::EndpointArguments;
 use simtest::workload::Profile;

@@ -10,11 +10,13 @@ use bytes::Bytes;
 use engine::disk::MemoryDisk;
 use prost::Message;
 use raft::activity::{Effect, Subject};
-use server::config::{self, Invocation};
-use server::flag::FlagPole;
-use server::pb::etcdserverpb::watch_request::RequestUnion;
-use server::pb::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest, WatchRequest};
-use server::serve::{Host, Keeper, ServeError, Settings, Start, Urgency, live};
+use server_base::config::{self, Invocation};
+use server_base::errors::ServeError;
+use server_base::protocol::pb::etcdserverpb::watch_request::RequestUnion;
+use server_base::protocol::pb::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest, WatchRequest};
+use server_base::settings::Settings;
+use server_base::util::flag::FlagPole;
+use server_member::serve::{Host, Keeper, Start, Urgency, live};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream};
 use tokio::runtime::Runtime;
 
@@ -191,7 +193,7 @@ async fn connect(stop: &FlagPole) -> BufReader<DuplexStream> {
     let stop = stop.flag();
     tokio::spawn(async move {
         let (disk, host) = (Arc::new(MemoryDisk::new()), Arc::new(Tasks));
-        let serve = |member: server::serve::Member| async move {
+        let serve = |member: server_member::serve::Member| async move {
             member.joined().await;
             simulate_load(member.store());
             tokio::spawn(member.client_port().serve(accepted));

@@ -3,7 +3,7 @@
 #
 #   scripts/tests/compat/certificate-verdicts.sh --record   generates the certificates again, and records etcd's verdicts
 #   scripts/tests/compat/certificate-verdicts.sh KEELSON    prints the rows in which that binary differs from the record; they should be
-#                                              those listed in server/src/tls/tests.rs
+#                                              those listed in server/base/src/tls/tests.rs
 #
 # env: PEERS (default ~/.cache/keelson-peers) has bin/etcd and bin/etcdctl; PORT (default 23900) is the first of four on loopback.
 set -euo pipefail

@@ -10,14 +10,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use prost_types::FileDescriptorSet;
-use server::auth::AuthSettings;
-use server::auth::jwt::{Jwt, JwtSettings};
-use server::pb::authpb::{Permission, UserAddOptions, permission::Type};
-use server::pb::etcdserverpb::{self as pb, compare, request_op, watch_request};
-use server::pb::keelsonpb as groups;
-use server::pb::v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest};
-use server::pb::v3lockpb::{LockRequest, UnlockRequest};
-use server::serve::Server;
+use server_base::auth::AuthSettings;
+use server_base::auth::jwt::{Jwt, JwtSettings};
+use server_base::protocol::pb::authpb::{Permission, UserAddOptions, permission::Type};
+use server_base::protocol::pb::etcdserverpb::{self as pb, compare, request_op, watch_request};
+use server_base::protocol::pb::keelsonpb as groups;
+use server_base::protocol::pb::v3electionpb::{
+    CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest,
+};
+use server_base::protocol::pb::v3lockpb::{LockRequest, UnlockRequest};
+use server_member::serve::Server;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
@@ -341,7 +343,8 @@ const OPEN: [&str; 2] = ["/etcdserverpb.Auth/Authenticate", "/etcdserverpb.Auth/
 #[test]
 fn every_method_looks_at_who_calls() {
     let calls = calls();
-    let files = FileDescriptorSet::decode(server::pb::DESCRIPTORS).expect("build.rs wrote it").file;
+    let files =
+        FileDescriptorSet::decode(server_base::protocol::pb::DESCRIPTORS).expect("build.rs wrote it").file;
     let services = files.iter().flat_map(|file| file.service.iter().map(|service| (file.package(), service)));
     let methods: BTreeSet<String> = services
         .flat_map(|(package, service)| {
@@ -572,7 +575,7 @@ fn a_backup_has_the_users() {
             std::fs::write(&file, copy).expect("written");
 
             let other = settings(&folder.path().join("data"));
-            server::import::run(&file, &other, Default::default(), &mut |_| ()).expect("imported");
+            server_base::import::run(&file, &other, Default::default(), &mut |_| ()).expect("imported");
             let started = tokio::task::spawn_blocking(move || Server::start(other)).await.expect("no panic");
             let server = started.expect("it starts");
             let connection = Connection::new(server.addresses()[0]).await;

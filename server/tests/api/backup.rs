@@ -6,12 +6,12 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use server::backup::undo::{Options, Outcome, Plan, Point, Selection, Source};
-use server::backup::{At, BackupError, Catalogue, ExpiredKeys, Saved, restore, save};
-use server::client::{Client, ClientOptions};
-use server::diff::{Change, Counts};
-use server::pb::etcdserverpb as pb;
-use server::serve::Settings;
+use server_base::client::{Client, ClientOptions};
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::settings::Settings;
+use server_tools::backup::undo::{Options, Outcome, Plan, Point, Selection, Source};
+use server_tools::backup::{At, BackupError, Catalogue, ExpiredKeys, Saved, restore, save};
+use server_tools::diff::{Change, Counts};
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
@@ -216,7 +216,7 @@ fn a_backup_that_was_cut_off_is_none_and_the_next_one_goes_on() {
         let client = client(running).await;
         let (halfway, is_halfway) = tokio::sync::oneshot::channel();
         let mut halfway = Some(halfway);
-        let mut told = |at: server::backup::Progress| {
+        let mut told = |at: server_tools::backup::Progress| {
             if at.copied > at.new / 2
                 && let Some(halfway) = halfway.take()
             {
@@ -669,14 +669,19 @@ fn one_backup_that_cannot_be_read_does_not_keep_anybody_from_the_others() {
             restore_unbumped(folder.path(), At::Newest, &small(dir.path())).expect_err("is it the newest?");
         assert!(error.to_string().contains("is corrupt"), "{error}");
         restore_unbumped(folder.path(), At::Revision(11), &small(dir.path())).expect("the first one has it");
-        let (client, mut how) = (client(running).await, server::backup::SaveOptions::default());
+        let (client, mut how) = (client(running).await, server_tools::backup::SaveOptions::default());
         for allows_stale in [false, true] {
             how.allows_stale = allows_stale;
             let (options, mut catalogue) =
                 (ClientOptions::default(), Catalogue::open(folder.path()).expect("opened"));
-            let saved =
-                soon(server::backup::save_cluster(&client, &options, &mut catalogue, &how, &mut |_| ()))
-                    .await;
+            let saved = soon(server_tools::backup::save_cluster(
+                &client,
+                &options,
+                &mut catalogue,
+                &how,
+                &mut |_| (),
+            ))
+            .await;
             assert_eq!(saved.is_ok(), allows_stale, "the corrupt one may have newer data");
         }
         backup(running, folder.path()).await;
@@ -731,6 +736,6 @@ fn restore_unbumped(
     folder: &Path,
     at: At,
     settings: &Settings,
-) -> Result<server::backup::Restored, server::backup::BackupError> {
+) -> Result<server_tools::backup::Restored, server_tools::backup::BackupError> {
     restore(&Catalogue::open_read_only(folder)?, at, raft::Bump::By(0), settings, &mut |_| ())
 }

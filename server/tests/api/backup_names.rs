@@ -6,10 +6,10 @@ use futures_util::stream::{self, BoxStream, StreamExt as _};
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
-use server::backup::{Catalogue, SaveOptions, save_cluster};
-use server::client::{Client, ClientOptions};
-use server::pb::keelsonpb as pb;
-use server::pb::keelsonpb::backups_server::{Backups, BackupsServer};
+use server_base::client::{Client, ClientOptions};
+use server_base::protocol::pb::keelsonpb as pb;
+use server_base::protocol::pb::keelsonpb::backups_server::{Backups, BackupsServer};
+use server_tools::backup::{Catalogue, SaveOptions, save_cluster};
 use tokio::net::TcpListener;
 use tonic::{Request, Response, Status, Streaming};
 

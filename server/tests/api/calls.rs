@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use server::pb::etcdserverpb::watch_request::RequestUnion;
-use server::pb::etcdserverpb::{
+use server_base::protocol::pb::etcdserverpb::watch_request::RequestUnion;
+use server_base::protocol::pb::etcdserverpb::{
     LeaseKeepAliveRequest, RangeRequest, TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -266,7 +266,7 @@ fn endless_resets_harm_nobody_else() {
 fn an_interrupted_range_completes_its_message_before_the_status() {
     use http_body_util::{BodyExt as _, Full};
     use prost::Message as _;
-    use server::pb::etcdserverpb::{CompactionRequest, RangeResponse};
+    use server_base::protocol::pb::etcdserverpb::{CompactionRequest, RangeResponse};
     use tower::ServiceExt as _;
 
     const KEYS: usize = 1500;

@@ -5,18 +5,19 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use server::auth::AuthSettings;
-use server::backup::{At, Catalogue, SaveOptions, restore, save, save_cluster};
-use server::client::{Client, ClientOptions};
-use server::pb::authpb::{Permission, permission::Type};
-use server::pb::etcdserverpb::{
+use server_base::auth::AuthSettings;
+use server_base::client::{Client, ClientOptions};
+use server_base::protocol::pb::authpb::{Permission, permission::Type};
+use server_base::protocol::pb::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest,
     AuthStatusRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest, CompactionRequest,
     HashKvRequest, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
     MoveLeaderRequest, PutRequest, RangeRequest, RequestOp, StatusRequest, StatusResponse, TxnRequest,
     WatchCreateRequest, WatchRequest, request_op, watch_request,
 };
-use server::serve::{Server, Settings};
+use server_base::settings::Settings;
+use server_member::serve::Server;
+use server_tools::backup::{At, Catalogue, SaveOptions, restore, save, save_cluster};
 use tokio::runtime::Runtime;
 use tonic::Code;
 

@@ -2,8 +2,8 @@
 
 use engine::CompressionOptions;
 use prost::Message as _;
-use server::pb::etcdserverpb as pb;
-use server::pb::mvccpb::KeyValue;
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::protocol::pb::mvccpb::KeyValue;
 
 use crate::common::bolt::{items, number};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;

@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use server::pb::etcdserverpb::{self as pb, compare, request_op, response_op, watch_request};
-use server::pb::mvccpb::event::EventType;
-use server::serve::Settings;
+use server_base::protocol::pb::etcdserverpb::{self as pb, compare, request_op, response_op, watch_request};
+use server_base::protocol::pb::mvccpb::event::EventType;
+use server_base::settings::Settings;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -424,7 +424,7 @@ fn a_watch_tells_what_was_and_what_comes() {
             assert_eq!(answer.watch_id, 0);
             events.extend(answer.events);
         }
-        let of = |event: &server::pb::mvccpb::Event| {
+        let of = |event: &server_base::protocol::pb::mvccpb::Event| {
             let (kv, before) = (event.kv.clone().expect("a pair"), event.prev_kv.clone().expect("asked for"));
             (event.r#type(), kv.mod_revision, kv.value, before.value)
         };

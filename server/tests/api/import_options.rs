@@ -7,8 +7,8 @@ use std::io::Write as _;
 use flate2::Compression;
 use flate2::write::{DeflateEncoder, GzEncoder};
 use rawzip::CompressionMethod;
-use server::import::{self, ImportOptions};
-use server::pb::etcdserverpb as pb;
+use server_base::import::{self, ImportOptions};
+use server_base::protocol::pb::etcdserverpb as pb;
 use tempfile::TempDir;
 
 use crate::common::bolt::{PAGE_BYTES, number, saved, seen};

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use prost::Message;
-use server::import::{self, Imported};
-use server::pb::authpb::{Permission, UserAddOptions};
-use server::pb::etcdserverpb as pb;
+use server_base::import::{self, Imported};
+use server_base::protocol::pb::authpb::{Permission, UserAddOptions};
+use server_base::protocol::pb::etcdserverpb as pb;
 
 use crate::common::bolt::{items, number, saved, seen};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;

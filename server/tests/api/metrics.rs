@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use server::config::MetricsDetail;
+use server_base::config::MetricsDetail;
 
 use crate::common::scrape::{QUERIES, QUERIES_OF_SEVERAL, Scrape, selectors, traffic};
 use crate::common::{page, served_with, settings};

@@ -8,15 +8,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use server::client::{Client, ClientOptions};
-use server::diff::{Change, Counts, diff};
-use server::import;
-use server::migrate::{self, Cutover, MigrateError, Migrated, Progress};
-use server::mirror::{self, MirrorError};
-use server::pb::etcdserverpb as pb;
-use server::pb::etcdserverpb::alarm_request::AlarmAction;
-use server::pb::etcdserverpb::request_op::Request;
-use server::serve::{Server, Settings};
+use server_base::client::{Client, ClientOptions};
+use server_base::import;
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb::alarm_request::AlarmAction;
+use server_base::protocol::pb::etcdserverpb::request_op::Request;
+use server_base::settings::Settings;
+use server_member::serve::Server;
+use server_tools::diff::{Change, Counts, diff};
+use server_tools::migrate::{self, Cutover, MigrateError, Migrated, Progress};
+use server_tools::mirror::{self, MirrorError};
 
 use crate::common::bolt::{saved, seen};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;

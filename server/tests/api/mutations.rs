@@ -12,9 +12,10 @@ use std::time::Duration;
 use engine::disk::MemoryDisk;
 use futures_util::FutureExt as _;
 use prost::Message as _;
-use server::flag::FlagPole;
-use server::pb::etcdserverpb as pb;
-use server::serve::{Host, Keeper, Port, ServeError, Start, Urgency, live};
+use server_base::errors::ServeError;
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::util::flag::FlagPole;
+use server_member::serve::{Host, Keeper, Port, Start, Urgency, live};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::runtime::Runtime;
 

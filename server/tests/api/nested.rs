@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use prost::Message as _;
 use prost::encoding::{self, WireType};
-use server::pb::etcdserverpb::{PutRequest, RangeRequest};
+use server_base::protocol::pb::etcdserverpb::{PutRequest, RangeRequest};
 use tonic::{Code, Request, Status};
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;

@@ -1,6 +1,6 @@
 //! The HTTP endpoints other than gRPC, as an HTTP/1.1 client sees them.
 
-use server::pb::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
+use server_base::protocol::pb::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
 
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::{Connection, page, served};

@@ -9,7 +9,7 @@ use prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet, ServiceDescriptorProto,
 };
 
-const OURS: &[u8] = server::pb::DESCRIPTORS;
+const OURS: &[u8] = server_base::protocol::pb::DESCRIPTORS;
 const ETCDS: &str = include_str!("../../testdata/etcd-fields.txt");
 
 #[test]

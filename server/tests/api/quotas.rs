@@ -8,12 +8,12 @@ use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
 use raft::auth::{Accounts, RoleRecord};
 use raft::{GrantedLease, Identity, Import};
-use server::pb::etcdserverpb::{
+use server_base::protocol::pb::etcdserverpb::{
     AuthRoleAddRequest, AuthRoleDeleteRequest, AuthUserAddRequest, LeaseGrantRequest, LeaseRevokeRequest,
     PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
     request_op, watch_request,
 };
-use server::pb::v3lockpb::LockRequest;
+use server_base::protocol::pb::v3lockpb::LockRequest;
 use tonic::{Code, Request, Streaming};
 
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;

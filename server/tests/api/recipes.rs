@@ -7,14 +7,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use server::pb::etcdserverpb::{
+use server_base::protocol::pb::etcdserverpb::{
     CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
     RangeRequest,
 };
-use server::pb::v3electionpb::{
+use server_base::protocol::pb::v3electionpb::{
     CampaignRequest, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ResignRequest,
 };
-use server::pb::v3lockpb::{LockRequest, UnlockRequest};
+use server_base::protocol::pb::v3lockpb::{LockRequest, UnlockRequest};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};

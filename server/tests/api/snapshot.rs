@@ -1,8 +1,8 @@
 //! Snapshots in the format of etcd's database file.
 
-use server::import;
-use server::pb::etcdserverpb as pb;
-use server::pb::mvccpb::KeyValue;
+use server_base::import;
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::protocol::pb::mvccpb::KeyValue;
 use sha2::{Digest as _, Sha256};
 
 use crate::common::bolt::{PAGE_BYTES, items, number, saved, seen};

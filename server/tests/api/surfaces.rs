@@ -1,9 +1,9 @@
 //! Which listeners serve which kinds of request, and to which clients.
 
 use bytes::Bytes;
-use server::config::{Allowed, ListenUrl};
-use server::http::Access;
-use server::pb::etcdserverpb::PutRequest;
+use server_base::config::{Allowed, ListenUrl};
+use server_base::protocol::pb::etcdserverpb::PutRequest;
+use server_base::settings::Access;
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::{Connection, Page, page_with, served_with, settings};

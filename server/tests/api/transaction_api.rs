@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::{Client, Error, Isolation, KeyRange, Transaction};
-use server::pb::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
+use server_base::protocol::pb::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use tonic::Code;
 use tonic::transport::Channel;
 

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use client::{Client, Error, Isolation};
 use raft::Division;
-use server::pb::etcdserverpb::CompactionRequest;
-use server::serve::Settings;
+use server_base::protocol::pb::etcdserverpb::CompactionRequest;
+use server_base::settings::Settings;
 use tonic::transport::Channel;
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;

@@ -4,7 +4,7 @@ use super::clients::etcdserverpb::kv_client::KvClient;
 use super::clients::etcdserverpb::lease_client::LeaseClient;
 use super::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use super::{Connection, soon};
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
 
 /// bbolt's page size.
 pub const PAGE_BYTES: usize = 4096;

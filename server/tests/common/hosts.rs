@@ -12,9 +12,9 @@ use std::process::Command;
 use std::sync::Arc;
 
 use engine::disk::{DirDisk, Disk};
-use server::config::{Invocation, load};
-use server::pb::etcdserverpb as pb;
-use server::serve::Settings;
+use server_base::config::{Invocation, load};
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::settings::Settings;
 
 use super::clients::etcdserverpb::cluster_client::ClusterClient;
 use super::clients::etcdserverpb::kv_client::KvClient;

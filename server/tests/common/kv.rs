@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use server::client::Client;
-use server::pb::etcdserverpb::{PutRequest, PutResponse, RequestOp, request_op};
+use server_base::client::Client;
+use server_base::protocol::pb::etcdserverpb::{PutRequest, PutResponse, RequestOp, request_op};
 use tonic::transport::Channel;
 use tonic::{Response, Result};
 

@@ -24,16 +24,17 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use server::config::{Allowed, ListenUrl};
-use server::http::Access;
-use server::serve::{ListenSettings, Server, Settings};
+use server_base::config::{Allowed, ListenUrl};
+use server_base::settings::Access;
+use server_base::settings::{ListenSettings, Settings};
+use server_member::serve::Server;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
 
-pub use server::client::rpc as clients;
+pub use server_base::client::rpc as clients;
 
 /// The largest message that a test's server takes, bytes: etcd's default and 512 KiB.
 pub const LARGEST: usize = 1_572_864 + 512 * 1024;
@@ -45,7 +46,7 @@ pub fn settings(data_dir: &Path) -> Settings {
     let member = raft::request::Member { id: 0xd2, peer_urls: peer_urls.clone(), ..Default::default() };
     Settings {
         raft_groups: 0,
-        auto_compaction: server::config::AutoCompaction::Off,
+        auto_compaction: server_base::config::AutoCompaction::Off,
         name: "default".to_owned(),
         data_dir: data_dir.to_owned(),
         listen: ListenSettings {
@@ -88,8 +89,8 @@ pub fn settings(data_dir: &Path) -> Settings {
         wall_clock: || 0,
         progress_interval_ms: 600_000,
         // bcrypt's minimum cost, for speed.
-        auth: server::auth::AuthSettings { bcrypt_cost: 4, ..Default::default() },
-        observation: server::serve::Observation::default(),
+        auth: server_base::auth::AuthSettings { bcrypt_cost: 4, ..Default::default() },
+        observation: server_base::settings::Observation::default(),
         traces: None,
         engine: engine::Options::default(),
         shards_max: 2,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use server::pb::etcdserverpb::{self as pb, watch_request};
+use server_base::protocol::pb::etcdserverpb::{self as pb, watch_request};
 use tokio_stream::StreamExt as _;
 
 use super::clients::etcdserverpb::cluster_client::ClusterClient;

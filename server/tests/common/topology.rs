@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use raft::request::Member;
 use raft::{Division, Origin};
-use server::config::{Invocation, ListenUrl, load};
-use server::serve::{Server, Settings};
+use server_base::config::{Invocation, ListenUrl, load};
+use server_base::settings::Settings;
+use server_member::serve::Server;
 
 use super::ports::port;
 

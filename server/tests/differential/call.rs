@@ -22,7 +22,7 @@ use crate::common::{Connection, RawCodec};
 use crate::step::Outcome;
 
 static POOL: LazyLock<DescriptorPool> =
-    LazyLock::new(|| DescriptorPool::decode(server::pb::DESCRIPTORS).expect("descriptors"));
+    LazyLock::new(|| DescriptorPool::decode(server_base::protocol::pb::DESCRIPTORS).expect("descriptors"));
 
 /// A request to any method, with its user and transport.
 #[derive(Clone, PartialEq, prost::Message)]

@@ -33,7 +33,7 @@ use common::{Running, served_with, settings, soon};
 use etcd::Etcd;
 use office::Office;
 use peer::Peer;
-use server::serve::Settings;
+use server_base::settings::Settings;
 use step::{Outcome, Step};
 use story::{Story, Teller};
 

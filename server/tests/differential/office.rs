@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use prost::Message;
-use server::pb::authpb::{Permission, UserAddOptions};
-use server::pb::etcdserverpb::{self as pb, request_op::Request as Operation};
-use server::pb::{v3electionpb as election, v3lockpb as lock};
+use server_base::protocol::pb::authpb::{Permission, UserAddOptions};
+use server_base::protocol::pb::etcdserverpb::{self as pb, request_op::Request as Operation};
+use server_base::protocol::pb::{v3electionpb as election, v3lockpb as lock};
 
 use crate::call::Call;
 use crate::step::{Outcome, Step};

@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 
 use prost::Message as _;
-use server::pb::etcdserverpb::{self as pb, response_op};
+use server_base::protocol::pb::etcdserverpb::{self as pb, response_op};
 use tokio_stream::StreamExt as _;
 use tonic::Status;
 

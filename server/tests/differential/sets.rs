@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use server::pb::keelsonpb::{RangeMoveRequest, SetListRequest};
+use server_base::protocol::pb::keelsonpb::{RangeMoveRequest, SetListRequest};
 
 use crate::common::clients::keelsonpb::groups_client::GroupsClient;
 use crate::common::clients::keelsonpb::sets_client::SetsClient;

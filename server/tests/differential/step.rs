@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut};
 use prost::Message;
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
 use tonic::{Code, Status};
 
 use crate::call::Call;

@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use server::pb::etcdserverpb::{self as pb, compare::TargetUnion, request_op::Request as Operation};
+use server_base::protocol::pb::etcdserverpb::{
+    self as pb, compare::TargetUnion, request_op::Request as Operation,
+};
 
 use crate::step::{OnStream, Outcome, Step};
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use prost::Message as _;
-use server::pb::etcdserverpb::{self as pb, watch_request::RequestUnion};
+use server_base::protocol::pb::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;

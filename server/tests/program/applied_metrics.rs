@@ -1,7 +1,7 @@
 //! Every member counts the work that it applies, whichever member received the request.
 
-use server::client::{Client, ClientOptions};
-use server::pb::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest};
+use server_base::client::{Client, ClientOptions};
+use server_base::protocol::pb::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest};
 
 use crate::common::hosts::Hosts;
 use crate::common::kv::put_leased;

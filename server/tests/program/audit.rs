@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
-use server::http::metrics::grpc::Method;
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_member::metrics::grpc::Method;
 use tonic::{Code, Request};
 
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
@@ -48,7 +48,7 @@ async fn every_denied_method_is_logged() {
     let token = soon(auth.authenticate(login)).await.expect("logged in").into_inner().token;
 
     let mut not_denied = Vec::new();
-    for file in FileDescriptorSet::decode(server::pb::DESCRIPTORS).expect("valid").file {
+    for file in FileDescriptorSet::decode(server_base::protocol::pb::DESCRIPTORS).expect("valid").file {
         for service in file.service.iter().filter(|service| !BY_KEYS.contains(&service.name())) {
             for method in &service.method {
                 let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use server::pb::etcdserverpb::{
+use server_base::protocol::pb::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest,
     MemberAddRequest, MemberListRequest, MemberRemoveRequest, RangeRequest,
 };

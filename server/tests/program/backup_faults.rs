@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
 
 use crate::backups::expect;
 use crate::common::kv::put;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use server::pb::etcdserverpb::SnapshotRequest;
+use server_base::protocol::pb::etcdserverpb::SnapshotRequest;
 
 use crate::backups::expect;
 use crate::commands::run;

@@ -2,10 +2,10 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
-use server::backup::{Catalogue, save};
-use server::client::{Client, ClientOptions};
-use server::pb::etcdserverpb as pb;
-use server::pb::mvccpb::KeyValue;
+use server_base::client::{Client, ClientOptions};
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::protocol::pb::mvccpb::KeyValue;
+use server_tools::backup::{Catalogue, save};
 
 use crate::backups::expect;
 use crate::commands::run;

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use client::{Client, ClientBuilder, Error, Isolation};
-use server::pb::authpb::Permission;
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::authpb::Permission;
+use server_base::protocol::pb::etcdserverpb as pb;
 
 use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
@@ -75,7 +75,7 @@ impl Cluster {
                 .await
                 .expect("granted");
         }
-        let perm_type = server::pb::authpb::permission::Type::Readwrite.into();
+        let perm_type = server_base::protocol::pb::authpb::permission::Type::Readwrite.into();
         let perm = Some(Permission { perm_type, key: "bank/".into(), range_end: "bank0".into() });
         auth.role_grant_permission(pb::AuthRoleGrantPermissionRequest { name: "teller".into(), perm })
             .await

@@ -45,7 +45,7 @@ pub(crate) fn mock(router: Router) -> u16 {
 fn help_lists_every_command_and_each_has_its_own() {
     let (succeeded, help) = run(&["help"], &[]);
     assert!(succeeded && help == run(&["--help"], &[]).1, "{help}");
-    for (name, _) in server::config::COMMANDS {
+    for (name, _) in server_base::config::COMMANDS {
         assert!(help.contains(&format!("\n  {name} ")), "{name}");
         let (succeeded, text) = run(&["help", name], &[]);
         assert!(succeeded && text.contains(&format!("keelson {name}")), "{name}: {text}");

@@ -8,7 +8,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use server::pb::etcdserverpb::MemberAddRequest;
+use server_base::protocol::pb::etcdserverpb::MemberAddRequest;
 
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::hosts::Hosts;

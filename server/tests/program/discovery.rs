@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 
-use server::pb::etcdserverpb::MemberListRequest;
+use server_base::protocol::pb::etcdserverpb::MemberListRequest;
 
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::hosts::Hosts;

@@ -9,9 +9,9 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use age::secrecy::ExposeSecret as _;
-use server::backup::{Catalogue, Recipients, SaveOptions, save_cluster};
-use server::client::{Client, ClientOptions};
-use server::pb::etcdserverpb as pb;
+use server_base::client::{Client, ClientOptions};
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_tools::backup::{Catalogue, Recipients, SaveOptions, save_cluster};
 
 use crate::backups::expect;
 use crate::common::kv::put;

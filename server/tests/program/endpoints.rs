@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::Uri;
-use server::client::{Client, ClientOptions};
-use server::pb::etcdserverpb as pb;
+use server_base::client::{Client, ClientOptions};
+use server_base::protocol::pb::etcdserverpb as pb;
 
 use crate::backups::expect;
 use crate::commands::{mock, run};
@@ -68,7 +68,7 @@ async fn every_subcommand_skips_a_learner() {
     soon(auth.auth_enable(pb::AuthEnableRequest {})).await.unwrap();
     let status = async || {
         let connection = members.connect(1).await;
-        server::client::rpc::etcdserverpb::maintenance_client::MaintenanceClient::new(connection)
+        server_base::client::rpc::etcdserverpb::maintenance_client::MaintenanceClient::new(connection)
             .status(pb::StatusRequest {})
             .await
     };

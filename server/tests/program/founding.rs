@@ -1,6 +1,6 @@
 //! Processes that found a cluster with replica sets, and flags that do not fit.
 
-use server::pb::etcdserverpb::RangeRequest;
+use server_base::protocol::pb::etcdserverpb::RangeRequest;
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;

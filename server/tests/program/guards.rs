@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use futures_util::StreamExt as _;
-use server::config::Invocation;
-use server::tls::{AllowedNames, Audience, Certificate, PemFiles, Protocol, Tls, TlsSettings};
+use server_base::config::Invocation;
+use server_base::tls::{AllowedNames, Audience, Certificate, PemFiles, Protocol, Tls, TlsSettings};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::rustls::DEFAULT_VERSIONS;
@@ -186,7 +186,7 @@ impl Row<'_> {
 /// Which of three keys the configuration of `command` excludes from compression, and its notices.
 fn excluded(command: &Command) -> (String, String) {
     let variables = command.get_envs().filter_map(|(name, value)| Some((name.into(), value?.into())));
-    let config = match server::config::load(command.get_args().map(Into::into), variables) {
+    let config = match server_base::config::load(command.get_args().map(Into::into), variables) {
         Ok(Invocation::Serve(config)) => config,
         other => return ("refused".to_owned(), format!("{other:?}")),
     };

@@ -8,7 +8,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::time::Duration;
 
-use server::pb::etcdserverpb::PutRequest;
+use server_base::protocol::pb::etcdserverpb::PutRequest;
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;

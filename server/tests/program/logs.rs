@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::Value;
-use server::pb::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
+use server_base::protocol::pb::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::kv::{put_op, put_request};

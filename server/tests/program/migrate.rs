@@ -9,8 +9,8 @@ use std::time::Duration;
 use engine::disk::DirDisk;
 use raft::request::{KeyValue, Member};
 use raft::{GrantedLease, Identity, Import, ImportedChange, Origin};
-use server::client::{Client, ClientOptions};
-use server::pb::etcdserverpb::PutRequest;
+use server_base::client::{Client, ClientOptions};
+use server_base::protocol::pb::etcdserverpb::PutRequest;
 
 use crate::common::hosts::Hosts;
 use crate::common::kv::try_put;
@@ -143,7 +143,7 @@ fn check_lists_the_keys_whose_lease_is_gone() {
     };
     let text = check(&[]);
     let listed = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("key without a lease: ")));
-    let escaped = format!("{} (lease 0000000000000007)", server::space::printable(b"b\n"));
+    let escaped = format!("{} (lease 0000000000000007)", server_base::protocol::space::printable(b"b\n"));
     assert_eq!(listed, ["a (lease 0000000000000007)", &escaped, "c (lease ffffffffffffffff)"], "{text}");
     let json: serde_json::Value = serde_json::from_str(&check(&["--json"])).expect("JSON");
     assert_eq!(json["keys_without_lease"][0], serde_json::json!({"key": "a", "lease": "0000000000000007"}));

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
-use server::client::{Client, ClientOptions};
-use server::pb::etcdserverpb as pb;
-use server::pb::etcdserverpb::request_op::Request;
-use server::pb::mvccpb::KeyValue;
+use server_base::client::{Client, ClientOptions};
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb::request_op::Request;
+use server_base::protocol::pb::mvccpb::KeyValue;
 use tokio::net::TcpStream;
 
 use crate::common::hosts::Hosts;

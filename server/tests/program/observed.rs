@@ -19,7 +19,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use pprof::protos::{Message as _, Profile};
-use server::pb::etcdserverpb::{PutRequest, RangeRequest};
+use server_base::protocol::pb::etcdserverpb::{PutRequest, RangeRequest};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};

@@ -1,7 +1,9 @@
 //! Three members over mutual TLS, and the peers that they reject.
 
 use rcgen::{CertificateParams, date_time_ymd};
-use server::pb::etcdserverpb::{MemberAddRequest, MemberListRequest, MemberUpdateRequest, RangeRequest};
+use server_base::protocol::pb::etcdserverpb::{
+    MemberAddRequest, MemberListRequest, MemberUpdateRequest, RangeRequest,
+};
 
 use crate::common::authority::{Authority, Pair};
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;

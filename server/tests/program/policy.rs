@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use server::pb::etcdserverpb as pb;
-use server::pb::keelsonpb::{PolicyGetRequest, PolicySetRequest};
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::protocol::pb::keelsonpb::{PolicyGetRequest, PolicySetRequest};
 use tonic::{Code, Status};
 
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use raft::Division;
 use serde_json::Value;
-use server::pb::etcdserverpb::PutRequest;
+use server_base::protocol::pb::etcdserverpb::PutRequest;
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::scrape::Scrape;

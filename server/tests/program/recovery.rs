@@ -1,6 +1,6 @@
 //! Three processes that are stopped or killed, of which one comes back alone.
 
-use server::pb::etcdserverpb::{
+use server_base::protocol::pb::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, RangeRequest,
     SnapshotRequest,
 };

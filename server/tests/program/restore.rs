@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use prost::Message as _;
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
 
 use crate::common::bolt::{items, number, saved};
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;

@@ -1,6 +1,6 @@
 //! A rolling restart that takes the leader last.
 
-use server::pb::etcdserverpb::StatusRequest;
+use server_base::protocol::pb::etcdserverpb::StatusRequest;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 

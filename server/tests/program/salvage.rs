@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use server::pb::etcdserverpb::{
+use server_base::protocol::pb::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, CompactionRequest,
     DefragmentRequest, DeleteRangeRequest, LeaseGrantRequest, RangeRequest,
 };

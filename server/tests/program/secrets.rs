@@ -1,8 +1,8 @@
 //! No secret appears in a log line, an error or a metric, even on failures and at the most verbose log level.
 
 use bytes::Bytes;
-use server::pb::authpb::{Permission, permission::Type};
-use server::pb::etcdserverpb::{
+use server_base::protocol::pb::authpb::{Permission, permission::Type};
+use server_base::protocol::pb::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
     AuthUserChangePasswordRequest, AuthUserGrantRoleRequest, AuthenticateRequest, DefragmentRequest,
     PutRequest, RangeRequest,

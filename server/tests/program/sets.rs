@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use server::pb::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest};
+use server_base::protocol::pb::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest};
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use server::pb::etcdserverpb::watch_request::RequestUnion;
-use server::pb::etcdserverpb::{
+use server_base::protocol::pb::etcdserverpb::watch_request::RequestUnion;
+use server_base::protocol::pb::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, StatusRequest, WatchCreateRequest, WatchRequest,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -1,6 +1,6 @@
 //! Space that a member reclaims by itself raises no alarm, however small the quota.
 
-use server::pb::etcdserverpb::{CompactionRequest, StatusRequest};
+use server_base::protocol::pb::etcdserverpb::{CompactionRequest, StatusRequest};
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;

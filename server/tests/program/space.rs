@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use server::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, SnapshotRequest};
-use server::pb::keelsonpb::SpaceUsageRequest;
+use server_base::protocol::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, SnapshotRequest};
+use server_base::protocol::pb::keelsonpb::SpaceUsageRequest;
 
 use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::pin::pin;
 use std::time::Duration;
 
-use server::pb::etcdserverpb::RangeRequest;
+use server_base::protocol::pb::etcdserverpb::RangeRequest;
 use socket2::{Domain, Socket, Type};
 use tokio::time::{Instant, timeout};
 

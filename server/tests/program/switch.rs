@@ -5,8 +5,8 @@
 use std::path::PathBuf;
 
 use prost::Message as _;
-use server::pb::etcdserverpb as pb;
-use server::pb::keelsonpb::GroupListRequest;
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::protocol::pb::keelsonpb::GroupListRequest;
 
 use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;

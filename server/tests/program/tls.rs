@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rcgen::{ExtendedKeyUsagePurpose, SerialNumber, date_time_ymd};
-use server::pb::authpb::UserAddOptions;
-use server::pb::etcdserverpb::{
+use server_base::protocol::pb::authpb::UserAddOptions;
+use server_base::protocol::pb::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest, RangeRequest,
     WatchCreateRequest, WatchRequest, watch_request,
 };

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::stream::{self, StreamExt as _};
 use serde_json::{Value, json};
-use server::pb::etcdserverpb as pb;
-use server::pb::keelsonpb::TopRequest;
-use server::pb::v3electionpb::CampaignRequest;
-use server::pb::v3lockpb::LockRequest;
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::protocol::pb::keelsonpb::TopRequest;
+use server_base::protocol::pb::v3electionpb::CampaignRequest;
+use server_base::protocol::pb::v3lockpb::LockRequest;
 use tonic::transport::Channel;
 
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;

@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt as _;
 
 use serde_json::{Value, json};
-use server::backup::undo::{Options, Plan, Point, Selection, Source};
-use server::backup::{At, ExpiredKeys};
-use server::client::{Client, ClientOptions, interval};
-use server::diff::Change;
-use server::pb::{authpb, etcdserverpb as pb};
+use server_base::client::{Client, ClientOptions, interval};
+use server_base::protocol::pb::{authpb, etcdserverpb as pb};
+use server_tools::backup::undo::{Options, Plan, Point, Selection, Source};
+use server_tools::backup::{At, ExpiredKeys};
+use server_tools::diff::Change;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -1,7 +1,7 @@
 //! `--max-cluster-version`, and every place that shows Keelson's own version.
 
 use serde_json::{Value, json};
-use server::config::{KEELSON_COMMIT, KEELSON_VERSION};
+use server_base::config::{KEELSON_COMMIT, KEELSON_VERSION};
 
 use crate::common::page;
 use crate::common::program::{Running, keelson, member, port};

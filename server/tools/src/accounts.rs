@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use futures_util::future::try_join_all;
 use raft::auth::Permission;
 
-use crate::api::permission_of;
 use crate::client::{Client, ClientError, Failover};
 use crate::protocol::pb::etcdserverpb as pb;
+use crate::protocol::translate::permission_of;
 
 /// Maximum number of requests in flight.
 const CONCURRENCY: usize = 64;

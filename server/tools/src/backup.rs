@@ -48,14 +48,14 @@ pub mod undo;
 
 use crate::client::ClientError;
 use crate::errors::ServeError;
-pub use catalogue::{Catalogue, Standing};
+pub use catalogue::Catalogue;
 pub use entry::{Backup, OfflineMode};
 pub use keys::{Identities, Recipients};
-pub use location::holds_backups;
+pub(crate) use location::holds_backups;
 pub use meter::Progress;
 pub use offline::DataDirs;
 pub use restore::{At, Restored, restore};
-pub use s3::release_locks;
+pub(crate) use s3::release_locks;
 pub use save::{SaveOptions, Saved, save, save_cluster};
 pub use undo::ExpiredKeys;
 

@@ -50,7 +50,7 @@ pub struct Counts {
 
 impl Counts {
     /// Counts `change`.
-    pub fn add(&mut self, change: &Change) {
+    pub(crate) fn add(&mut self, change: &Change) {
         match change {
             Change::Created(_) => self.created += 1,
             Change::Changed(..) => self.changed += 1,

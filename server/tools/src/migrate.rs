@@ -33,9 +33,9 @@ use engine::disk::Disk as _;
 use crate::client::{Client, ClientError, ClientOptions, Failover};
 use crate::data_dir::{MIGRATING as MARK, clear, finish_new, has_member, make_new as new_data_dir};
 use crate::errors::ServeError;
+use crate::follow::FollowError;
 use crate::protocol::pb::etcdserverpb::StatusRequest;
 use crate::settings::Settings;
-use crate::tools::follow::FollowError;
 use crate::util::clock;
 use alarm::Alarm;
 use steps::Migration;
@@ -137,9 +137,9 @@ pub struct Migrated {
     /// The last revision that was migrated.
     pub revision: i64,
     /// The hash of both histories.
-    pub hash: u32,
+    pub(crate) hash: u32,
     /// The time from the start of the cutover until the data directory was ready.
-    pub pause: Duration,
+    pub(crate) pause: Duration,
 }
 
 /// Creates the data directory of `settings` from the cluster `source`. Cuts over when `confirmed` completes, and

@@ -39,7 +39,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::client::{Client, ClientError, ClientOptions, Failover};
-use crate::tools::follow::{FollowError, Follower};
+use crate::follow::{FollowError, Follower};
 use lag::Lag;
 use leases::Leases;
 use metrics::Metrics;
@@ -135,7 +135,7 @@ pub struct Mirrored {
     /// The last revision of both clusters.
     pub revision: i64,
     /// The hash of both histories up to `revision`.
-    pub hash: u32,
+    pub(crate) hash: u32,
 }
 
 /// The settings of `keelson mirror`.

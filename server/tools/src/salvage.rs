@@ -7,26 +7,26 @@ use std::sync::Arc;
 use engine::disk::{DirDisk, Disk};
 use raft::{Bump, FinishOptions, Identity, Past, Salvage, Salvaged};
 
-use super::import::store_dir;
 use crate::data_dir::{absolute, clear, finish_new, make_new};
 use crate::errors::ServeError;
+use crate::import::store_dir;
 use crate::settings::Settings;
 use crate::util::clock;
 
 /// The choices of a salvage.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct SalvageOptions {
+pub(crate) struct SalvageOptions {
     /// Read the `*.diverged` files instead of the current store.
-    pub diverged: bool,
+    pub(crate) diverged: bool,
     /// How far the revision is raised. [`Bump::AtStart`] exceeds the recoveries of the old directory.
-    pub bump: Bump,
+    pub(crate) bump: Bump,
     /// Write the store even if that may turn authentication off.
-    pub allows_no_auth: bool,
+    pub(crate) allows_no_auth: bool,
 }
 
 /// Why a salvage wrote no directory.
 #[derive(Debug, thiserror::Error)]
-pub enum SalvageError {
+pub(crate) enum SalvageError {
     /// The old directory cannot be read.
     #[error("cannot salvage {0}: {1}")]
     Source(PathBuf, raft::Error),
@@ -61,7 +61,7 @@ pub enum SalvageError {
 ///
 /// # Errors
 /// See [`SalvageError`]. Lost data is no error: the result lists it.
-pub fn run(
+pub(crate) fn run(
     source: &Path,
     settings: &Settings,
     options: SalvageOptions,
@@ -92,7 +92,7 @@ pub fn run(
     let target = (Arc::clone(&new) as Arc<dyn Disk>, engine, identity);
     let mut bump = options.bump;
     if let Bump::AtStart(other) = &mut bump {
-        *other = Some(Past { highest: super::recover::highest_revision(source), ..Past::default() });
+        *other = Some(Past { highest: crate::recover::highest_revision(source), ..Past::default() });
     }
     // The identity may be among the corrupt files.
     let source_cluster_id = Identity::load(&*old).ok().flatten().map_or(0, |it| it.origin.cluster_id);

@@ -2,9 +2,9 @@
 
 #![no_main]
 
-#[path = "../../../server/src/bolt/fuzz.rs"]
+#[path = "../../../server/base/src/bolt/fuzz.rs"]
 mod body;
-#[path = "../../../server/src/bolt/mod.rs"]
+#[path = "../../../server/base/src/bolt/mod.rs"]
 mod bolt;
 #[macro_use]
 mod target;

@@ -2,21 +2,17 @@
 
 #![no_main]
 
-#[path = "../../../server/src/tools/backup/fuzz.rs"]
+#[path = "../../../server/tools/src/backup/fuzz.rs"]
 mod body;
 #[macro_use]
 mod target;
 
-#[path = "../../../server/src/config"]
+#[path = "../../../server/base/src/config"]
 mod config {
     pub mod ids;
 }
 
-mod tools {
-    pub(crate) use crate::backup;
-}
-
-#[path = "../../../server/src/tools/backup"]
+#[path = "../../../server/tools/src/backup"]
 mod backup {
     mod catalogue;
     mod checkpoints;

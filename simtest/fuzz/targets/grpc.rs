@@ -5,24 +5,22 @@
 #[macro_use]
 mod target;
 
-#[path = "../../../server/src/api"]
+#[path = "../../../server/member/src/api"]
 mod api {
     pub(crate) mod deadline;
-    mod nested;
     pub(crate) mod position;
-
-    pub(crate) use nested::NestedTxn;
 }
 
-#[path = "../../../server/src/protocol"]
+#[path = "../../../server/base/src/protocol"]
 mod protocol {
     pub(crate) mod error;
     pub(crate) mod limits;
+    pub(crate) mod nested;
 
     pub(crate) use keelson_proto as pb;
 }
 
-#[path = "../../../server/src/serve/request"]
+#[path = "../../../server/member/src/serve/request"]
 mod request {
     #[path = "fuzz.rs"]
     pub(crate) mod body;

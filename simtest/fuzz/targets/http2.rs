@@ -5,7 +5,7 @@
 #[macro_use]
 mod target;
 
-#[path = "../../../server/src/serve/connection"]
+#[path = "../../../server/member/src/serve/connection"]
 mod connection {
     #[path = "fuzz.rs"]
     pub(crate) mod body;

@@ -2,15 +2,11 @@
 
 #![no_main]
 
-#[path = "../../../server/src/tools/wal/fuzz.rs"]
+#[path = "../../../server/base/src/wal/fuzz.rs"]
 mod body;
-#[path = "../../../server/src/tools/wal/mod.rs"]
+#[path = "../../../server/base/src/wal/mod.rs"]
 mod wal;
 #[macro_use]
 mod target;
-
-mod tools {
-    pub(crate) use crate::wal;
-}
 
 target!(body);

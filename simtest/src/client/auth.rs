@@ -4,7 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use server::pb::{authpb, etcdserverpb as pb};
+use server_base::protocol::pb::{authpb, etcdserverpb as pb};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};

@@ -1,8 +1,8 @@
 //! Converts protobuf responses to the types in `op`.
 
 use raft::request::{Member, OwnedRange};
-use server::pb::etcdserverpb as pb;
-use server::pb::{keelsonpb, mvccpb};
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::protocol::pb::{keelsonpb, mvccpb};
 use tonic::Status;
 
 use crate::op::{

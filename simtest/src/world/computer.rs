@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use raft::{Build, Origin, Store};
-use server::serve::{End, Settings};
+use server_base::settings::Settings;
+use server_member::serve::End;
 
 use super::availability::Layout;
 use super::coverage::Coverage;

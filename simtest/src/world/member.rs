@@ -11,10 +11,12 @@ use std::time::Duration;
 use engine::disk::Disk;
 use parking_lot::Mutex;
 use raft::{Connection, Dialer, Spawner, Store};
-use server::flag::{Flag, FlagPole};
-use server::serve::{
-    End, Host as Hardware, Keeper, Member, Port as Served, RepairPort, ServeError, Settings, Start as Life,
-    Urgency, dialer_over, live,
+use server_base::errors::ServeError;
+use server_base::peers::dialer_over;
+use server_base::settings::Settings;
+use server_base::util::flag::{Flag, FlagPole};
+use server_member::serve::{
+    End, Host as Hardware, Keeper, Member, Port as Served, RepairPort, Start as Life, Urgency, live,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -54,7 +54,7 @@ use bytes::Bytes;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use serde::Serialize;
-use server::serve::Settings;
+use server_base::settings::Settings;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::checkers::{self, Judge, Judged, Violation};

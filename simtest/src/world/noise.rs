@@ -26,7 +26,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raft::Store;
 use raft::policy::{ClassStats, Policy, QuotaUsage};
-use server::flag::Flag;
+use server_base::util::flag::Flag;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 

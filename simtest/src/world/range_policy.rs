@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raft::Store;
 use raft::ranges::RangePolicy;
-use server::flag::Flag;
+use server_base::util::flag::Flag;
 
 use super::dice::Dice;
 

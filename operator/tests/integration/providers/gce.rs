@@ -184,7 +184,7 @@ async fn the_token_comes_from_a_key_file_or_the_metadata_server() {
     );
     let key = json!({
         "client_email": "drain@shop.test",
-        "private_key": include_str!("../../../../server/src/auth/jwt/testdata/rsa.pem"),
+        "private_key": include_str!("../../../../server/base/src/auth/jwt/testdata/rsa.pem"),
         "token_uri": format!("{}/token", compute.url),
     });
     std::fs::write(&file, key.to_string()).expect("written");

@@ -4,10 +4,10 @@ use tonic::Code;
 
 /// The address of a request's client, as an extension of the request.
 #[derive(Debug, Clone)]
-pub(crate) struct RemoteAddress(pub(crate) String);
+pub struct RemoteAddress(pub String);
 
 /// Logs a request that ended with `code`. A denial is a warning, so that `--log-level=warn` keeps it.
-pub(crate) fn log(user: &str, remote: &str, method: &str, request: &str, code: Code) {
+pub fn log(user: &str, remote: &str, method: &str, request: &str, code: Code) {
     macro_rules! line {
         ($level:ident) => {
             tracing::$level!(

@@ -12,7 +12,7 @@ const GATEWAY_FIELD: &str = "grpcgateway-accept";
 
 /// The unverified token and the client certificate name of a request.
 #[derive(Clone, Default)]
-pub(crate) struct Credentials {
+pub struct Credentials {
     pub(super) token: Option<String>,
     /// The client certificate's common name, used as the user name if there is no token.
     pub(super) common_name: Option<String>,
@@ -26,7 +26,8 @@ impl std::fmt::Debug for Credentials {
 
 impl Credentials {
     /// Extracts the credentials from a request's `headers` and its connection's TLS `session`.
-    pub(crate) fn of(headers: &HeaderMap, session: Option<&Session>) -> Self {
+    #[inline]
+    pub fn of(headers: &HeaderMap, session: Option<&Session>) -> Self {
         let token = TOKEN_FIELDS.iter().find_map(|field| headers.get(*field));
         let token = token.map(|token| {
             let token = String::from_utf8_lossy(token.as_bytes());
@@ -39,7 +40,7 @@ impl Credentials {
     }
 
     /// The user that the client certificate names.
-    pub(crate) fn certified(&self) -> Option<&str> {
+    pub fn certified(&self) -> Option<&str> {
         self.common_name.as_deref()
     }
 }

@@ -12,7 +12,7 @@
 //!
 //! INVARIANT: passwords and tokens are never logged, stored or displayed. The store has only their hashes.
 
-pub(crate) mod audit;
+pub mod audit;
 mod credentials;
 pub mod jwt;
 mod passwords;
@@ -29,9 +29,9 @@ use raft::{Error, Store};
 
 use crate::protocol::error::Refusal;
 use crate::util::task::spawn;
-pub(crate) use credentials::Credentials;
+pub use credentials::Credentials;
 use jwt::Jwt;
-pub(crate) use passwords::Passwords;
+pub use passwords::Passwords;
 
 /// The configuration of password hashing and tokens.
 #[derive(Debug, Clone)]
@@ -53,13 +53,22 @@ impl Default for AuthSettings {
 
 /// Why a login or the hashing of a password failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum LoginError {
+pub enum LoginError {
     /// The request is rejected, and a retry cannot succeed.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// An error from the store, or the password queue is full.
     #[error(transparent)]
     Store(#[from] Error),
+}
+
+impl From<LoginError> for tonic::Status {
+    fn from(error: LoginError) -> tonic::Status {
+        match error {
+            LoginError::Refused(refusal) => refusal.into(),
+            LoginError::Store(error) => crate::protocol::error::status(&error),
+        }
+    }
 }
 
 /// Logs users in, and resolves the credentials of requests to callers.
@@ -73,13 +82,13 @@ pub struct Logins {
 }
 
 impl Logins {
-    pub(crate) fn new(settings: &AuthSettings, passwords: Passwords) -> Self {
+    pub fn new(settings: &AuthSettings, passwords: Passwords) -> Self {
         let ttl_ms = u64::try_from(settings.token_ttl.as_millis()).unwrap_or(u64::MAX / 2);
         Logins { passwords, ttl_ms, jwt: settings.jwt.clone(), extending: Arc::default() }
     }
 
     /// The password hasher.
-    pub(crate) fn passwords(&self) -> &Passwords {
+    pub fn passwords(&self) -> &Passwords {
         &self.passwords
     }
 
@@ -88,7 +97,7 @@ impl Logins {
     /// # Errors
     /// [`Error::AuthFailed`], [`Error::NoPasswordUser`], [`Error::AuthNotEnabled`];
     /// [`Error::TooManyRequests`] if the password queue is full; [`Refusal::VerifyOnly`].
-    pub(crate) async fn log_in(
+    pub async fn log_in(
         &self,
         store: &Store,
         user: String,
@@ -131,7 +140,7 @@ impl Logins {
 
     /// Resolves `credentials` to a caller. If the token is newer than this member's applied index, catches up
     /// first.
-    pub(crate) async fn caller(&self, credentials: &Credentials, store: &Store) -> Caller {
+    pub async fn caller(&self, credentials: &Credentials, store: &Store) -> Caller {
         let caller = self.caller_now(credentials, store);
         if caller == Caller::Impostor
             && self.jwt.is_none()
@@ -147,7 +156,8 @@ impl Logins {
     }
 
     /// Resolves `credentials` to a caller from this member's current state, without waiting.
-    pub(crate) fn caller_now(&self, credentials: &Credentials, store: &Store) -> Caller {
+    #[inline]
+    pub fn caller_now(&self, credentials: &Credentials, store: &Store) -> Caller {
         let Some(token) = &credentials.token else {
             let name = credentials.common_name.clone();
             return name.map_or(Caller::Nobody, |name| store.certified(name));

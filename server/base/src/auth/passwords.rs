@@ -39,7 +39,7 @@ enum Job {
 
 /// A handle to the queue of the password hashing thread. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Passwords {
+pub struct Passwords {
     jobs: mpsc::UnboundedSender<(Job, OwnedSemaphorePermit)>,
     slots: Arc<Semaphore>,
     /// Counts a rejected job.
@@ -56,7 +56,7 @@ impl Passwords {
     /// Returns the handle and the worker future, which runs until all handles are dropped. Each increment of
     /// `cost` doubles the hashing time. `is_short_of_cpu` tells whether other requests are late for lack of
     /// CPU.
-    pub(crate) fn new(
+    pub fn new(
         cost: u32,
         note_shed: impl Fn() + Send + Sync + 'static,
         is_short_of_cpu: impl Fn() -> bool + Send + Sync + 'static,
@@ -89,7 +89,7 @@ impl Passwords {
     ///
     /// # Errors
     /// [`Refusal::PasswordTooLong`], [`Error::TooManyRequests`], [`Error::Stopped`].
-    pub(crate) async fn hash(&self, password: String) -> Result<Bytes, LoginError> {
+    pub async fn hash(&self, password: String) -> Result<Bytes, LoginError> {
         let (hashed, answer) = oneshot::channel();
         self.ask(Job::Hash { password, hashed })?;
         Ok(answer.await.map_err(|_| Error::Stopped)??)

@@ -15,14 +15,14 @@ const IS_BUCKET: u32 = 0x01;
 
 /// A bucket with all of its items, by key.
 #[derive(Debug, Clone)]
-pub(crate) struct Bucket {
-    pub(crate) name: &'static str,
-    pub(crate) items: Vec<(Vec<u8>, Vec<u8>)>,
+pub struct Bucket {
+    pub name: &'static str,
+    pub items: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Bucket {
     /// Whether a key exceeds bbolt's limit for writes. bbolt can still read and delete such a key.
-    pub(crate) fn has_oversized_key(&self) -> bool {
+    pub fn has_oversized_key(&self) -> bool {
         self.items.iter().any(|(key, _)| key.len() > KEY_BYTES_MAX)
     }
 }
@@ -30,21 +30,21 @@ impl Bucket {
 /// The layout of a bbolt file with one large bucket, which is written leaf by leaf. Holds the encoded pages
 /// before and after those leaves.
 #[derive(Debug)]
-pub(crate) struct Database {
+pub struct Database {
     /// The pages before the large bucket's leaves.
-    pub(crate) head: Vec<u8>,
+    pub head: Vec<u8>,
     /// The page layout of the large bucket, which is streamed leaf by leaf.
-    pub(crate) large: Layout,
+    pub large: Layout,
     /// The pages after the large bucket's last leaf.
-    pub(crate) tail: Vec<u8>,
+    pub tail: Vec<u8>,
     /// Bytes of the whole file.
-    pub(crate) len: u64,
+    pub len: u64,
 }
 
 impl Database {
     /// Lays out a file with the large bucket `name`, whose leaves are given by `plan`, followed by the
     /// buckets in `others`.
-    pub(crate) fn new(name: &'static str, plan: Plan, others: Vec<Bucket>) -> Self {
+    pub fn new(name: &'static str, plan: Plan, others: Vec<Bucket>) -> Self {
         let large = plan.place(FIRST_TREE);
         let mut tail = Vec::new();
         large.write_branches(&mut tail);

@@ -122,5 +122,5 @@ fn seal(meta: &mut [u8]) {
 
 #[test]
 fn mutated_bbolt_files_are_read_or_rejected() {
-    crate::util::mutate::run(4000, &seeds(), check);
+    crate::mutate::run(4000, &seeds(), check);
 }

@@ -12,7 +12,7 @@ const BRANCH_CHILDREN_MIN: usize = 2;
 
 /// Groups the items of a tree into leaves, given their keys and value lengths.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Plan {
+pub struct Plan {
     leaves: Vec<Leaf>,
     /// The first key of each leaf, concatenated.
     keys: Vec<u8>,
@@ -30,7 +30,7 @@ struct Leaf {
 
 impl Plan {
     /// Adds the next item. Keys must ascend.
-    pub(crate) fn add(&mut self, key: &[u8], value_len: usize) {
+    pub fn add(&mut self, key: &[u8], value_len: usize) {
         let len = ITEM_BYTES + key.len() + value_len;
         if let Some(leaf) = self.leaves.last_mut()
             && self.filled + len <= PAGE_BYTES
@@ -63,7 +63,7 @@ impl Plan {
 
 /// A tree with assigned page numbers: first the leaves, then each level of branches, the root last.
 #[derive(Debug, Clone)]
-pub(crate) struct Layout {
+pub struct Layout {
     plan: Plan,
     first: u64,
     /// The levels of branches, lowest first.
@@ -83,17 +83,17 @@ type Child<'a> = (&'a [u8], u64);
 
 impl Layout {
     /// The number of the tree's first page.
-    pub(crate) fn first(&self) -> u64 {
+    pub fn first(&self) -> u64 {
         self.first
     }
 
     /// How many leaves there are.
-    pub(crate) fn leaves(&self) -> usize {
+    pub fn leaves(&self) -> usize {
         self.plan.leaves.len()
     }
 
     /// The number of items in a leaf.
-    pub(crate) fn items(&self, leaf: usize) -> usize {
+    pub fn items(&self, leaf: usize) -> usize {
         usize::from(self.plan.leaves[leaf].items)
     }
 
@@ -111,13 +111,7 @@ impl Layout {
     ///
     /// # Panics
     /// If the items are not those that were planned.
-    pub(crate) fn write_leaf(
-        &self,
-        at: usize,
-        page: u64,
-        items: &[(Vec<u8>, Vec<u8>)],
-        out: &mut Vec<u8>,
-    ) -> u64 {
+    pub fn write_leaf(&self, at: usize, page: u64, items: &[(Vec<u8>, Vec<u8>)], out: &mut Vec<u8>) -> u64 {
         let Leaf { items: count, pages, .. } = self.plan.leaves[at];
         assert_eq!(items.len(), usize::from(count), "another number of items than planned");
         let begin = out.len();

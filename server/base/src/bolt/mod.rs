@@ -17,14 +17,15 @@ mod reader;
 #[cfg(test)]
 mod writer_tests;
 
-pub(crate) use file::{Bucket, Database};
-pub(crate) use layout::{Layout, Plan};
-pub(crate) use reader::{Items, ReadError, Reader};
+pub use file::{Bucket, Database};
+pub use layout::{Layout, Plan};
+pub use reader::Reader;
+pub(crate) use reader::{Items, ReadError};
 
 /// The page size.
 pub(crate) const PAGE_BYTES: usize = 4096;
 /// Longest key that bbolt accepts, bytes.
-pub(crate) const KEY_BYTES_MAX: usize = 32_768;
+pub const KEY_BYTES_MAX: usize = 32_768;
 /// Length of a page header.
 const HEAD_BYTES: usize = 16;
 /// Length of an item's header.

@@ -31,7 +31,7 @@ const META_BYTES: u64 = 80;
 
 /// Why a file cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ReadError {
+pub enum ReadError {
     /// An I/O error.
     #[error("read failed: {0}")]
     Io(String),
@@ -51,7 +51,7 @@ pub(crate) enum ReadError {
 type Result<T> = std::result::Result<T, ReadError>;
 
 #[derive(Clone)]
-pub(crate) struct Reader {
+pub struct Reader {
     file: Arc<dyn File>,
     page_bytes: u64,
     pages: u64,
@@ -63,7 +63,7 @@ impl Reader {
     ///
     /// # Errors
     /// [`ReadError::Foreign`] if neither meta page is intact.
-    pub(crate) fn open(file: Arc<dyn File>, len: u64) -> Result<Reader> {
+    pub fn open(file: Arc<dyn File>, len: u64) -> Result<Reader> {
         let first = Meta::read(&file, len, 0)?;
         // The second copy is on page 1. Other offsets hold users' values, which may look like a meta page:
         // they are tried only if the first copy is corrupt, so that the page size is unknown.

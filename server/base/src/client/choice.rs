@@ -23,7 +23,7 @@ const HEAD_START: Duration = Duration::from_secs(2);
 
 /// How well a member can serve a command; the best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Rank {
+pub enum Rank {
     Ready,
     Leaderless,
     Unresponsive,
@@ -34,7 +34,7 @@ impl Rank {
     ///
     /// # Errors
     /// [`ClientError::Unreachable`] for a learner.
-    pub(crate) fn of(endpoint: &str, status: &StatusResponse) -> Result<Rank> {
+    pub fn of(endpoint: &str, status: &StatusResponse) -> Result<Rank> {
         match status {
             StatusResponse { is_learner: true, .. } => Err(learner(endpoint)),
             StatusResponse { leader: 0, .. } => Ok(Rank::Leaderless),
@@ -46,7 +46,7 @@ impl Rank {
 /// Connects to the best endpoint of `options`, and logs in.
 pub(super) async fn connect(options: &ClientOptions, dial_timeout: Duration) -> Result<Client> {
     let (tls, shared) = (options.tls()?, Arc::new(options.clone()));
-    let open = async |endpoint: &String| match Connection::open_checked(
+    let open = async |endpoint: &String| match Connection::open(
         endpoint,
         options.has_tls(),
         tls.as_ref(),

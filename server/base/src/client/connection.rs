@@ -44,22 +44,13 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects to `endpoint`. Uses `tls` if the endpoint's scheme requires TLS.
-    ///
-    /// # Errors
-    /// [`ClientError::Unreachable`], or [`ClientError::Options`] if `endpoint` is malformed.
-    pub async fn open(endpoint: &str, tls: Option<&Arc<ClientConfig>>) -> Result<Connection, ClientError> {
-        let endpoint = Endpoint::parse(endpoint, false)?;
-        let connection = Connection::over(dial(&endpoint, tls, CONNECT_TIMEOUT).await?, endpoint.base).await;
-        connection.map_err(|error| ClientError::Unreachable(error.to_string()))
-    }
-
     /// Connects, and makes one call to check that the endpoint accepts this client and serves gRPC. `has_tls`
     /// says whether any TLS option is set.
     ///
     /// # Errors
-    /// As [`Connection::open`]. If the check fails, the error describes the likely cause.
-    pub(super) async fn open_checked(
+    /// [`ClientError::Options`] if `endpoint` is malformed; otherwise [`ClientError::Unreachable`]. If the check
+    /// fails, the error describes the likely cause.
+    pub(super) async fn open(
         endpoint: &str,
         has_tls: bool,
         tls: Option<&Arc<ClientConfig>>,

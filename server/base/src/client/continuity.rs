@@ -27,7 +27,7 @@ const VALUE_BYTES_MAX: usize = 4096;
 
 /// The identity and the newest changes of a cluster, as earlier connections saw them.
 #[derive(Debug, Default)]
-pub(crate) struct Continuity {
+pub struct Continuity {
     cluster_id: OnceLock<u64>,
     /// The highest revision that a check has read.
     checked_revision: AtomicI64,
@@ -44,12 +44,12 @@ struct Sample {
 
 impl Continuity {
     /// The newest revision that was recorded, or 0.
-    pub(crate) fn revision(&self) -> i64 {
+    pub fn revision(&self) -> i64 {
         self.sample.lock().revision
     }
 
     /// Records complete revisions from a watch of all keys. Several watches may overlap or leave gaps.
-    pub(crate) fn record(&self, events: &[Event]) {
+    pub fn record(&self, events: &[Event]) {
         let mut sample = self.sample.lock();
         let known = sample.revision;
         for pair in events.iter().filter_map(|it| it.kv.as_ref()).filter(|it| it.mod_revision > known) {

@@ -17,7 +17,7 @@ use super::continuity::Continuity;
 use super::{Client, ClientError, ClientOptions, Result};
 
 /// The time limit of an ordinary request. It is above etcd's own, so that the server's error comes first.
-pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay between starting to dial one endpoint and the next, and the pause before a retry.
 const PAUSE: Duration = Duration::from_millis(200);
 /// How long a command that an operator waits for retries a request.
@@ -27,7 +27,7 @@ const LOG_EVERY: Duration = Duration::from_secs(5);
 
 /// A client of one cluster that turns to another endpoint after a failure.
 #[derive(Debug)]
-pub(crate) struct Failover {
+pub struct Failover {
     cluster: Arc<Cluster>,
     client: Mutex<Option<Client>>,
     /// The caller's connection, until its history has been checked.
@@ -51,7 +51,7 @@ struct Cluster {
 
 impl Failover {
     /// Creates a client that connects on its first request. `errors` counts the failures that are retried.
-    pub(crate) fn new(
+    pub fn new(
         options: &ClientOptions,
         name: &'static str,
         retry_for: Option<Duration>,
@@ -65,37 +65,34 @@ impl Failover {
     }
 
     /// Creates a client for a command that an operator waits for. It begins with the connection of `client`.
-    pub(crate) fn starting_with(client: &Client) -> Failover {
+    pub fn starting_with(client: &Client) -> Failover {
         let failover = Failover::new(&client.options, "cluster", Some(COMMAND_RETRY_FOR), None);
         Failover { unchecked: Mutex::new(Some(client.clone())), ..failover }
     }
 
     /// Another connection to the same cluster, whose requests do not queue behind those of this one.
-    pub(crate) fn fork(&self) -> Failover {
+    pub fn fork(&self) -> Failover {
         Failover { cluster: Arc::clone(&self.cluster), client: Mutex::new(None), unchecked: Mutex::new(None) }
     }
 
     /// The history that each new connection to this cluster must have.
-    pub(crate) fn continuity(&self) -> &Continuity {
+    pub fn continuity(&self) -> &Continuity {
         &self.cluster.continuity
     }
 
     /// The current revision, by a linearizable read.
-    pub(crate) async fn revision(&self) -> Result<i64> {
+    pub async fn revision(&self) -> Result<i64> {
         self.call(async |client| client.revision().await).await
     }
 
     /// Runs `request`, which must be safe to repeat, with [`REQUEST_TIMEOUT`] for each attempt.
-    pub(crate) async fn call<T>(&self, mut request: impl AsyncFnMut(Client) -> Result<T>) -> Result<T> {
+    pub async fn call<T>(&self, mut request: impl AsyncFnMut(Client) -> Result<T>) -> Result<T> {
         self.call_untimed(async |client| within(REQUEST_TIMEOUT, request(client)).await).await
     }
 
     /// Runs and retries `request` without a timeout, for a request whose duration grows with the store. It
     /// must be safe to repeat. HTTP/2 pings detect a dead connection.
-    pub(crate) async fn call_untimed<T>(
-        &self,
-        mut request: impl AsyncFnMut(Client) -> Result<T>,
-    ) -> Result<T> {
+    pub async fn call_untimed<T>(&self, mut request: impl AsyncFnMut(Client) -> Result<T>) -> Result<T> {
         let mut failed_at = None;
         loop {
             match request(self.client().await?).await {
@@ -109,7 +106,7 @@ impl Failover {
     }
 
     /// The current connection, or a new one. Report its failures to [`Failover::recover`].
-    pub(crate) async fn client(&self) -> Result<Client> {
+    pub async fn client(&self) -> Result<Client> {
         if let Some(client) = self.client.lock().clone() {
             return Ok(client);
         }
@@ -139,7 +136,7 @@ impl Failover {
     ///
     /// # Errors
     /// `error` itself, if it is permanent.
-    pub(crate) async fn recover(&self, error: ClientError) -> Result<()> {
+    pub async fn recover(&self, error: ClientError) -> Result<()> {
         // Authentication was enabled after this connection was made.
         let needs_login = self.cluster.options.user.is_some() && error.has_message("user name is empty");
         if !self.is_temporary(&error) && !needs_login {
@@ -207,7 +204,7 @@ impl Failover {
 }
 
 /// Fails `request` with a transient error once `limit` has passed.
-pub(crate) async fn within<T, E: Into<ClientError>>(
+pub async fn within<T, E: Into<ClientError>>(
     limit: Duration,
     request: impl Future<Output = std::result::Result<T, E>>,
 ) -> Result<T> {

@@ -23,9 +23,9 @@ use bytes::Bytes;
 use tonic::Status;
 
 use crate::protocol::pb::etcdserverpb as pb;
-pub(crate) use choice::Rank;
+pub use choice::Rank;
 pub use connection::Connection;
-pub(crate) use failover::{Failover, REQUEST_TIMEOUT, within};
+pub use failover::{Failover, REQUEST_TIMEOUT, within};
 pub use keelson_proto::rpc;
 pub use options::{ClientOptions, PemPaths};
 use rpc::etcdserverpb::auth_client::AuthClient;
@@ -44,7 +44,7 @@ use rpc::keelsonpb::space_client::SpaceClient;
 use rpc::keelsonpb::versions_client::VersionsClient;
 
 /// The timeout of a status request, which shows whether a member has a leader.
-pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+pub const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Part of the error with which a learner rejects a request.
 const NOT_FOR_LEARNER: &str = "not supported for learner";
 
@@ -65,12 +65,12 @@ pub enum ClientError {
 
 impl ClientError {
     /// Whether the server's message contains `text`. etcd's API identifies errors by their messages.
-    pub(crate) fn has_message(&self, text: &str) -> bool {
+    pub fn has_message(&self, text: &str) -> bool {
         matches!(self, ClientError::Refused(status) if status.message().contains(text))
     }
 
     /// Whether the requested revision has been compacted.
-    pub(crate) fn is_compacted(&self) -> bool {
+    pub fn is_compacted(&self) -> bool {
         self.has_message("revision has been compacted")
     }
 
@@ -212,7 +212,7 @@ impl Client {
     }
 
     /// The member list, from the connected member's local state.
-    pub(crate) async fn known_members(&self) -> Result<Vec<pb::Member>> {
+    pub async fn known_members(&self) -> Result<Vec<pb::Member>> {
         let request = pb::MemberListRequest { linearizable: false };
         Ok(ClusterClient::new(self.connection.clone()).member_list(request).await?.into_inner().members)
     }

@@ -53,7 +53,7 @@ impl ClientOptions {
     }
 
     /// Whether a connection to `endpoint` would use TLS.
-    pub(crate) fn is_secure(&self, endpoint: &str) -> bool {
+    pub fn is_secure(&self, endpoint: &str) -> bool {
         Endpoint::parse(endpoint, self.has_tls()).is_ok_and(|endpoint| endpoint.is_secure)
     }
 

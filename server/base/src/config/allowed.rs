@@ -37,7 +37,7 @@ impl Allowed {
 
 /// Origins: `*`, or URLs in the form that browsers send, which has no default port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Origins(pub(crate) Allowed);
+pub(crate) struct Origins(pub Allowed);
 
 impl FromStr for Origins {
     type Err = ValueError;

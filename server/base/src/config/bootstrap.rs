@@ -26,7 +26,7 @@ impl Config {
     /// # Errors
     /// [`ConfigError::Invalid`] if `--initial-cluster` does not name this member with exactly the URLs it advertises,
     /// or names a URL twice; if they do not form replica sets; or if they are still to be discovered.
-    pub(crate) fn bootstrap(&self, resolver: Resolver) -> Result<Origin, ConfigError> {
+    pub fn bootstrap(&self, resolver: Resolver) -> Result<Origin, ConfigError> {
         if self.discovery.is_some() {
             return Err(ConfigError::invalid("the members of the cluster have not been discovered yet"));
         }
@@ -77,7 +77,7 @@ impl Config {
     }
 
     /// Gives the origin of an etcd member the raft groups of the flags. As in a new cluster, they are part of the cluster ID.
-    pub(crate) fn apply_raft_groups(&self, origin: &mut Origin) {
+    pub fn apply_raft_groups(&self, origin: &mut Origin) {
         origin.division = self.division();
         if let Some(id) = division_id(&origin.division) {
             origin.cluster_id = ids::cluster_id(&[origin.cluster_id, id]);
@@ -92,14 +92,14 @@ impl Config {
     }
 
     /// This member as it would be listed.
-    pub(crate) fn myself(&self) -> InitialMember {
+    pub fn myself(&self) -> InitialMember {
         let urls = self.initial_advertise_peer_urls.iter();
         let peer_urls = urls.map(|url| url.parse().expect("it was read as a URL")).collect();
         InitialMember { name: self.name.clone(), peer_urls }
     }
 
     /// The same configuration with the members that were discovered.
-    pub(crate) fn founded_by(&self, members: Vec<InitialMember>) -> Config {
+    pub fn founded_by(&self, members: Vec<InitialMember>) -> Config {
         Config { initial_cluster: members, discovery: None, ..self.clone() }
     }
 
@@ -107,7 +107,7 @@ impl Config {
     /// Advertised URLs that mean none are written as in `--initial-cluster`. Blocks while names are resolved.
     ///
     /// Data for a single member takes its URLs from the flags, unless the member `has_run` with it.
-    pub(crate) fn spelled_as(&self, stored: &Origin, has_run: bool) -> Config {
+    pub fn spelled_as(&self, stored: &Origin, has_run: bool) -> Config {
         let mut config = self.clone();
         let texts = |member: &InitialMember| member.peer_urls.iter().map(Url::to_string).collect::<Vec<_>>();
         let known = stored.members.iter().filter(|_| has_run || stored.members.len() > 1);

@@ -11,28 +11,28 @@ use crate::values::{Switch, ValueError};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FeatureGates {
     /// All of etcd's alpha features were asked for, or not.
-    pub all_alpha: bool,
+    pub(crate) all_alpha: bool,
     /// All of its beta features were.
-    pub all_beta: bool,
+    pub(crate) all_beta: bool,
     /// Compare compaction hashes among members: they are compared in another way here, always.
-    pub compact_hash_check: bool,
+    pub(crate) compact_hash_check: bool,
     /// Renew a lease without waiting for what was proposed before.
-    pub fast_lease_keep_alive: bool,
+    pub(crate) fast_lease_keep_alive: bool,
     /// Compare data with the other members before serving: every read here verifies checksums, and members are compared while they
     /// serve.
-    pub initial_corrupt_check: bool,
+    pub(crate) initial_corrupt_check: bool,
     /// Keep the remaining time of leases over a change of leader: always so here.
-    pub lease_checkpoint: bool,
+    pub(crate) lease_checkpoint: bool,
     /// Keep it on disk too: always so here.
-    pub lease_checkpoint_persist: bool,
+    pub(crate) lease_checkpoint_persist: bool,
     /// Let lease revocations pass when the queue is full.
-    pub priority_request: bool,
+    pub(crate) priority_request: bool,
     /// Connect to peers from the advertised address.
     pub set_member_local_addr: bool,
     /// Report NOT_SERVING while defragmenting: defragmenting never stops the service here.
-    pub stop_grpc_service_on_defrag: bool,
+    pub(crate) stop_grpc_service_on_defrag: bool,
     /// How etcd buffers reads of writing transactions: no such buffer here.
-    pub txn_mode_write_with_shared_buffer: bool,
+    pub(crate) txn_mode_write_with_shared_buffer: bool,
 }
 
 impl Default for FeatureGates {

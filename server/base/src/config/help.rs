@@ -32,7 +32,7 @@ pub const COMMANDS: &[(&str, &str)] = &[
 ];
 
 /// The release of etcd whose API and flags this is.
-pub const ETCD_VERSION: &str = crate::protocol::version::ETCD;
+pub(crate) const ETCD_VERSION: &str = crate::protocol::version::ETCD;
 
 /// The release of Keelson.
 pub const KEELSON_VERSION: &str = env!("CARGO_PKG_VERSION");

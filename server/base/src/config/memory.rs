@@ -4,7 +4,7 @@ use super::Config;
 use super::given::Given;
 
 /// The budget for requests in bytes, if the process has a memory limit.
-pub(crate) fn request_budget() -> Option<usize> {
+pub fn request_budget() -> Option<usize> {
     usize::try_from(platform::memory_limit_bytes()? / 3).ok()
 }
 
@@ -22,7 +22,7 @@ pub(super) fn fit_caches(config: &mut Config, given: &[Given], limit_bytes: u64)
 
 /// If there is a cgroup memory limit, logs it and the resulting sizes of the memtable, caches and response
 /// memory.
-pub(crate) fn log_limit(config: &Config) {
+pub fn log_limit(config: &Config) {
     let Some(limit_bytes) = platform::memory_limit_bytes() else { return };
     tracing::info!(
         limit_bytes,

@@ -59,11 +59,6 @@ impl Notice {
         }
     }
 
-    /// Whether the notice is a warning, as opposed to informational.
-    pub fn is_warning(&self) -> bool {
-        !matches!(self, Notice::UsedVariable { .. } | Notice::LoadedFile(_))
-    }
-
     fn message(&self) -> &str {
         match self {
             Notice::SpecialVariable { .. } => "cannot set special environment variable",

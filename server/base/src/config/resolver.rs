@@ -24,7 +24,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Compares URLs by resolving their host names. Its methods block during DNS lookups.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Resolver {
+pub struct Resolver {
     lookup: fn(&str) -> io::Result<Vec<IpAddr>>,
     /// The time until which failed lookups are retried; `None` for no retries.
     deadline: Option<Instant>,
@@ -32,7 +32,7 @@ pub(crate) struct Resolver {
 
 impl Resolver {
     /// A resolver that does no DNS lookups, and so never blocks.
-    pub(crate) const OFFLINE: Resolver = Resolver { lookup: |_| Ok(Vec::new()), deadline: None };
+    pub const OFFLINE: Resolver = Resolver { lookup: |_| Ok(Vec::new()), deadline: None };
     /// Uses the system's resolver, without retries.
     pub(crate) const ONCE: Resolver = Resolver {
         lookup: |name| Ok((name, 0).to_socket_addrs()?.map(|address| address.ip().to_canonical()).collect()),
@@ -40,11 +40,11 @@ impl Resolver {
     };
 
     /// Uses the system's resolver, and retries: a new pod's name appears only after the pod has started.
-    pub(crate) fn patient() -> Resolver {
+    pub fn patient() -> Resolver {
         Resolver { deadline: Some(Instant::now() + PATIENCE), ..Resolver::ONCE }
     }
 
-    pub(crate) fn is_same(self, one: &[String], other: &[String]) -> bool {
+    pub fn is_same(self, one: &[String], other: &[String]) -> bool {
         self.pair(&[one], &[other]) == [Some(0)]
     }
 

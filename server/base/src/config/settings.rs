@@ -35,7 +35,7 @@ pub struct Config {
     /// Import `data_dir` if `etcdutl` has just restored it. Only `--import-etcd-data=false` turns that off.
     pub(crate) imports_restored: bool,
     /// How a refused start spells the settings that it recommends.
-    pub(crate) remedies: Remedies,
+    pub remedies: Remedies,
     /// Where etcd kept its WAL, if not in its data directory. Only an import reads it.
     pub etcd_wal_dir: Option<PathBuf>,
     /// Without data, find out from the listed members whether to found a cluster or to join one.
@@ -44,31 +44,29 @@ pub struct Config {
     pub auto_join_recover: Option<String>,
 
     /// For gRPC, and for HTTP too unless `listen_client_http_urls` has any. Never empty.
-    pub listen_client_urls: Vec<ListenUrl>,
+    pub(crate) listen_client_urls: Vec<ListenUrl>,
     /// For HTTP clients only. May be empty.
-    pub listen_client_http_urls: Vec<ListenUrl>,
+    pub(crate) listen_client_http_urls: Vec<ListenUrl>,
     /// For /metrics, /health, /livez and /readyz only. May be empty.
-    pub listen_metrics_urls: Vec<ListenUrl>,
+    pub(crate) listen_metrics_urls: Vec<ListenUrl>,
     /// For the status page. May be empty.
-    pub(crate) listen_status_urls: Vec<ListenUrl>,
+    pub listen_status_urls: Vec<ListenUrl>,
     /// For other members. Never empty.
-    pub listen_peer_urls: Vec<ListenUrl>,
+    pub(crate) listen_peer_urls: Vec<ListenUrl>,
     /// What clients are told to connect to; sorted.
-    pub advertise_client_urls: Vec<String>,
+    pub(crate) advertise_client_urls: Vec<String>,
     /// What peers are told to connect to; sorted.
     pub initial_advertise_peer_urls: Vec<String>,
     /// For the listeners of clients and for metrics; `None` if none of them speaks TLS.
-    pub client_tls: Option<TlsSettings>,
+    pub(crate) client_tls: Option<TlsSettings>,
     /// For connections between members, both ways; `None` if no member is reached by TLS.
-    pub peer_tls: Option<TlsSettings>,
+    pub(crate) peer_tls: Option<TlsSettings>,
     /// Set SO_REUSEPORT on listeners.
-    pub socket_reuse_port: bool,
-    /// Set SO_REUSEADDR on listeners.
-    pub socket_reuse_address: bool,
+    pub(crate) socket_reuse_port: bool,
 
     /// The members a new cluster starts with, by name. Checked against name and advertised URLs by
     /// `Config::bootstrap`, and only then: a member with data goes by its data.
-    pub initial_cluster: Vec<InitialMember>,
+    pub(crate) initial_cluster: Vec<InitialMember>,
     /// Whether `--initial-cluster` lists them, rather than a default.
     pub has_initial_cluster: bool,
     /// Where those members are to be found instead. `initial_cluster` has this one alone then.
@@ -78,98 +76,94 @@ pub struct Config {
     /// Makes ids differ from those of another cluster with the same URLs.
     pub initial_cluster_token: String,
     /// Refuse membership changes that would lose the quorum.
-    pub strict_reconfig_check: bool,
+    pub(crate) strict_reconfig_check: bool,
     /// Most learners the cluster may have.
-    pub max_learners: usize,
+    pub(crate) max_learners: usize,
     /// Make a cluster of this member alone, whoever else there was.
     pub force_new_cluster: bool,
 
     /// Time between heartbeats, in milliseconds. Above 0.
-    pub heartbeat_interval_ms: u64,
+    pub(crate) heartbeat_interval_ms: u64,
     /// Election timeout in milliseconds. Invariant: 5 x heartbeat <= election <= 50000.
-    pub election_timeout_ms: u64,
-    /// Transactions between two of etcd's snapshots, for whoever reports it.
-    pub snapshot_count: u64,
-    /// Entries etcd keeps for slow followers, for whoever reports it.
-    pub snapshot_catchup_entries: u64,
+    pub(crate) election_timeout_ms: u64,
 
     /// Bytes of data above which NOSPACE is raised, as written: 0 is etcd's default, below 0 is no limit. See
     /// [`Config::quota_bytes`].
-    pub quota_backend_bytes: i64,
+    pub(crate) quota_backend_bytes: i64,
     /// Most operations in a transaction.
-    pub max_txn_ops: usize,
+    pub(crate) max_txn_ops: usize,
     /// Most bytes of a request.
-    pub max_request_bytes: usize,
+    pub(crate) max_request_bytes: usize,
     /// Most streams of one connection.
-    pub max_concurrent_streams: u32,
+    pub(crate) max_concurrent_streams: u32,
     /// Idle time after which the server pings a client; `None` for never.
-    pub grpc_keepalive_interval: Option<Duration>,
+    pub(crate) grpc_keepalive_interval: Option<Duration>,
     /// Time the server waits for the answer to its ping; `None` for ever.
-    pub grpc_keepalive_timeout: Option<Duration>,
+    pub(crate) grpc_keepalive_timeout: Option<Duration>,
     /// Least time a client must let pass between its pings.
-    pub grpc_keepalive_min_time: Duration,
+    pub(crate) grpc_keepalive_min_time: Duration,
     /// Serve the JSON gateway.
-    pub enable_grpc_gateway: bool,
+    pub(crate) enable_grpc_gateway: bool,
     /// Origins that browsers may call from.
-    pub cors: Allowed,
+    pub(crate) cors: Allowed,
     /// Host names that HTTP requests in the clear may be addressed to.
-    pub host_whitelist: Allowed,
+    pub(crate) host_whitelist: Allowed,
 
     /// What compaction the member does by itself.
-    pub auto_compaction: AutoCompaction,
+    pub(crate) auto_compaction: AutoCompaction,
     /// Idle time after which a watch that asked for it gets a progress notification. At least 100 ms.
-    pub watch_progress_notify_interval: Duration,
+    pub(crate) watch_progress_notify_interval: Duration,
     /// Time to apply a request above which a warning is logged.
-    pub warning_apply_duration: Duration,
+    pub(crate) warning_apply_duration: Duration,
     /// Time of a unary request above which a warning is logged.
-    pub warning_unary_request_duration: Duration,
+    pub(crate) warning_unary_request_duration: Duration,
     /// Features turned on or off.
     pub feature_gates: FeatureGates,
 
     /// Cost of hashing a password, 4 to 31.
-    pub bcrypt_cost: u32,
+    pub(crate) bcrypt_cost: u32,
     /// How long a token lives that nobody uses.
-    pub auth_token_ttl: Duration,
+    pub(crate) auth_token_ttl: Duration,
     /// How tokens are signed; `None` if the store knows them.
-    pub jwt: Option<JwtSettings>,
+    pub(crate) jwt: Option<JwtSettings>,
 
     /// Detail of metrics.
-    pub metrics: MetricsDetail,
+    pub(crate) metrics: MetricsDetail,
     /// How to log.
     pub log: LogConfig,
     /// Where traces of calls are sent; `None` if there are none.
-    pub traces: Option<TraceSettings>,
+    pub(crate) traces: Option<TraceSettings>,
     /// Serve profiles of the program.
-    pub has_profiles: bool,
+    pub(crate) has_profiles: bool,
 
     /// Bytes of memory for blocks read from tables.
-    pub block_cache_bytes: u64,
+    pub(crate) block_cache_bytes: u64,
     /// Bytes gathered in memory before they become a table.
-    pub memtable_bytes: u64,
+    pub(crate) memtable_bytes: u64,
     /// Bytes of the log's newest entries kept in memory.
-    pub log_tail_bytes: u64,
+    pub(crate) log_tail_bytes: u64,
     /// Bytes of memory for answers that clients are slow to read.
-    pub answer_memory_bytes: usize,
+    pub(crate) answer_memory_bytes: usize,
     /// Bytes of the log kept only for members that are away.
-    pub kept_log_bytes: u64,
+    pub(crate) kept_log_bytes: u64,
     /// The highest cluster version that this member allows.
     pub max_cluster_version: raft::FormatVersion,
     /// Raft groups that a new cluster begins with; 0: one, or as many as the cluster has.
-    pub raft_groups: u32,
+    pub(crate) raft_groups: u32,
     /// Where the parts begin that they get in turn, in order.
-    pub raft_boundaries: Vec<String>,
+    pub(crate) raft_boundaries: Vec<String>,
     /// Members of each replica set of a new cluster. With it, `initial_cluster` is in the order listed.
     pub replication_factor: Option<u32>,
     /// Which values are compressed.
     pub compression: engine::CompressionOptions,
     /// Bytes of a log segment.
-    pub log_segment_bytes: u32,
+    pub(crate) log_segment_bytes: u32,
     /// How often everything stored is read again; zero for never.
-    pub scrub_interval: Duration,
+    pub(crate) scrub_interval: Duration,
     /// How often the leader compares what members have; zero for never.
-    pub compare_interval: Duration,
+    pub(crate) compare_interval: Duration,
     /// Whether the NOSPACE alarm stays on when there is space again, and leaves no reserve.
-    pub nospace_alarm_stays: bool,
+    pub(crate) nospace_alarm_stays: bool,
 
     /// What to tell the operator once the log is open: settings without effect, misspelt variables, and the like.
     pub notices: Vec<Notice>,
@@ -177,10 +171,10 @@ pub struct Config {
 
 impl Config {
     /// etcd's default quota.
-    pub const DEFAULT_QUOTA_BYTES: u64 = 2 * 1024 * 1024 * 1024;
+    pub(crate) const DEFAULT_QUOTA_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 
     /// The quota in bytes; `None` for no limit.
-    pub fn quota_bytes(&self) -> Option<u64> {
+    pub(crate) fn quota_bytes(&self) -> Option<u64> {
         match self.quota_backend_bytes {
             0 => Some(Self::DEFAULT_QUOTA_BYTES),
             bytes => u64::try_from(bytes).ok(),

@@ -27,7 +27,7 @@ Delete this file only together with Keelson's data.
 
 /// Creates the guard for the store in `store_dir`, unless it exists. Call it before the member accepts any
 /// write, from a client or a peer. A failure is only logged, since a full disk must not prevent a start.
-pub(crate) fn ensure(store_dir: &Path) {
+pub fn ensure(store_dir: &Path) {
     let is_imported = |parent: &&Path| {
         let signs = [store_dir.join(ETCD_SOURCE), parent.join("member"), parent.join(GUARD)];
         store_dir.ends_with(IMPORTED_STORE) && signs.iter().any(|path| path.exists())

@@ -7,10 +7,10 @@
 //! * Only [`make`] creates anything. It is called last, after all other checks have passed.
 //! * Foreign files, such as those of a launcher, do not prevent a start and are never removed.
 
-pub(crate) mod etcd_guard;
-pub(crate) mod permissions;
-pub(crate) mod shadow;
-pub(crate) mod swap;
+pub mod etcd_guard;
+pub mod permissions;
+pub mod shadow;
+pub mod swap;
 
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -22,38 +22,38 @@ use crate::errors::ServeError;
 use crate::values::spelling::Remedies;
 
 /// The file that exists in every store that has data.
-pub(crate) const MANIFEST_POINTER: &str = "CURRENT";
+pub const MANIFEST_POINTER: &str = "CURRENT";
 /// The file that exists once a member has been started on the directory.
-pub(crate) const IDENTITY: &str = "IDENTITY";
+pub const IDENTITY: &str = "IDENTITY";
 /// The file that a running member locks.
 const LOCK: &str = "LOCK";
 /// Marks a directory into which a tool is writing a store, until the store has its identity. A partial store
 /// may otherwise look like an unused directory.
 const UNFINISHED: &str = "UNFINISHED";
 /// Marks a store that is being copied from a peer.
-pub(crate) const JOINING: &str = "JOINING";
+pub const JOINING: &str = "JOINING";
 /// Marks a store that is being rebuilt from peers, and will be replaced once the new store is complete.
-pub(crate) const REBUILD: &str = "REBUILD";
+pub const REBUILD: &str = "REBUILD";
 /// The file that holds the source cluster's snapshot during a migration.
-pub(crate) const MIGRATING: &str = "MIGRATING";
+pub const MIGRATING: &str = "MIGRATING";
 /// The temporary file into which a compressed snapshot is unpacked. It is unlinked right after it is created.
 pub(crate) const UNPACKING: &str = "UNPACKING";
 /// Records which state of etcd's database was imported in place.
-pub(crate) const ETCD_SOURCE: &str = "ETCD-SOURCE";
+pub const ETCD_SOURCE: &str = "ETCD-SOURCE";
 /// The file with the raft vote of a member that switches from etcd in place. It must outlive an interrupted
 /// import, so [`clear`] leaves it.
-pub(crate) const ETCD_VOTE: &str = "ETCD-VOTE";
+pub const ETCD_VOTE: &str = "ETCD-VOTE";
 /// The subdirectory of etcd's data directory into which `--import-etcd-data` writes the store.
-pub(crate) const IMPORTED_STORE: &str = "keelson-store";
+pub const IMPORTED_STORE: &str = "keelson-store";
 /// The subdirectory with the checkpoint of a running backup. One that a killed process left is removed at the
 /// next start.
-pub(crate) const CHECKPOINT: &str = "checkpoint";
+pub const CHECKPOINT: &str = "checkpoint";
 /// Files that an interrupted first start may leave.
 const LEFTOVERS: [&str; 6] = [LOCK, "CURRENT.new", "IDENTITY.new", JOINING, "MANIFEST-", "LOG-END"];
 
 /// One message for each kind of file outside the live store that may still contain deleted values, with the
 /// remedy.
-pub(crate) fn other_copies(data_dir: &Path) -> Vec<&'static str> {
+pub fn other_copies(data_dir: &Path) -> Vec<&'static str> {
     let has_backup = data_dir.join(CHECKPOINT).exists();
     let has_etcd = data_dir.ends_with(IMPORTED_STORE) && data_dir.with_file_name("member").exists();
     let entries = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
@@ -73,17 +73,17 @@ pub(crate) fn other_copies(data_dir: &Path) -> Vec<&'static str> {
 }
 
 /// Resolves `path` against the working directory.
-pub(crate) fn absolute(path: &Path) -> Result<PathBuf, ServeError> {
+pub fn absolute(path: &Path) -> Result<PathBuf, ServeError> {
     std::path::absolute(path).map_err(|error| failed(path, &error))
 }
 
 /// Whether a member was started on the directory before.
-pub(crate) fn has_member(path: &Path) -> bool {
+pub fn has_member(path: &Path) -> bool {
     path.join(IDENTITY).exists()
 }
 
 /// Whether the directory has a store, or the remains of one, that is not an unfinished import.
-pub(crate) fn has_store(path: &Path) -> bool {
+pub fn has_store(path: &Path) -> bool {
     has_member(path) || path.join(MANIFEST_POINTER).exists() && !path.join(UNFINISHED).exists()
 }
 
@@ -101,7 +101,7 @@ fn is_ours(name: &str) -> bool {
 /// # Errors
 /// [`ServeError::Config`] naming the directory and its contents; [`ServeError::DataDir`] if it cannot be
 /// read.
-pub(crate) fn validate(path: &Path) -> Result<(), ServeError> {
+pub fn validate(path: &Path) -> Result<(), ServeError> {
     validate_with(path, Remedies::FLAGS)
 }
 
@@ -193,7 +193,7 @@ fn strangers(names: &[String], import: &str) -> Option<String> {
 /// Waits until no other process holds the directory's lock. Ignores other errors, which [`take_existing`]
 /// reports.
 #[allow(clippy::disallowed_methods, reason = "a simulation has no other processes")]
-pub(crate) async fn released(path: &Path) {
+pub async fn released(path: &Path) {
     let Ok(lock) = std::fs::File::open(path.join(LOCK)) else { return };
     let is_held = || matches!(lock.try_lock_shared(), Err(std::fs::TryLockError::WouldBlock));
     if is_held() {
@@ -210,7 +210,7 @@ pub(crate) async fn released(path: &Path) {
 ///
 /// # Errors
 /// [`ServeError::Open`] if another process uses it, or it cannot be written.
-pub(crate) fn take_existing(path: &Path) -> Result<Option<DirDisk>, ServeError> {
+pub fn take_existing(path: &Path) -> Result<Option<DirDisk>, ServeError> {
     if !path.join(LOCK).exists() {
         return Ok(None);
     }
@@ -221,7 +221,7 @@ pub(crate) fn take_existing(path: &Path) -> Result<Option<DirDisk>, ServeError> 
 ///
 /// # Errors
 /// [`ServeError::DataDir`] if it cannot be created; else as [`take_existing`].
-pub(crate) fn make(path: &Path) -> Result<DirDisk, ServeError> {
+pub fn make(path: &Path) -> Result<DirDisk, ServeError> {
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
     made.map_err(|error| failed(path, &error))?;
     DirDisk::open(path).map_err(ServeError::Open)
@@ -233,7 +233,7 @@ pub(crate) fn make(path: &Path) -> Result<DirDisk, ServeError> {
 ///
 /// # Errors
 /// [`ServeError::Config`] if the directory is in use; else as [`make`].
-pub(crate) fn make_new(path: &Path) -> Result<DirDisk, ServeError> {
+pub fn make_new(path: &Path) -> Result<DirDisk, ServeError> {
     if path.join(UNFINISHED).exists() && !path.join(IDENTITY).exists() {
         let held = DirDisk::open(path).map_err(ServeError::Open)?;
         clear(path).map_err(|error| failed(path, &error))?;
@@ -258,13 +258,13 @@ pub(crate) fn make_new(path: &Path) -> Result<DirDisk, ServeError> {
 
 /// Removes the `UNFINISHED` marker that [`make_new`] created. Call it once the store's identity file is
 /// written.
-pub(crate) fn finish_new(disk: &DirDisk) -> std::io::Result<()> {
+pub fn finish_new(disk: &DirDisk) -> std::io::Result<()> {
     disk.remove(UNFINISHED)?;
     disk.sync_dir()
 }
 
 /// Runs [`finish_new`] if the process that wrote the store's identity exited before doing so.
-pub(crate) fn finish_interrupted(path: &Path, disk: &DirDisk) -> Result<(), ServeError> {
+pub fn finish_interrupted(path: &Path, disk: &DirDisk) -> Result<(), ServeError> {
     if has_member(path) && path.join(UNFINISHED).exists() {
         finish_new(disk).map_err(|error| failed(path, &error))?;
     }
@@ -273,7 +273,7 @@ pub(crate) fn finish_interrupted(path: &Path, disk: &DirDisk) -> Result<(), Serv
 
 /// Removes Keelson's files from a directory that had none before. The `UNFINISHED` mark is removed last,
 /// since without it the remaining files may look like an interrupted first start.
-pub(crate) fn clear(path: &Path) -> std::io::Result<()> {
+pub fn clear(path: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(path)? {
         let entry = entry?;
         let name = entry.file_name();
@@ -289,7 +289,7 @@ pub(crate) fn clear(path: &Path) -> std::io::Result<()> {
 
 /// Removes a backup's checkpoint directory, if it exists. If `path` is not a directory or has foreign files,
 /// logs a warning and removes nothing.
-pub(crate) fn remove_checkpoint(path: &Path) {
+pub fn remove_checkpoint(path: &Path) {
     let is_generated = |entry: &std::fs::DirEntry| {
         entry.file_name().to_str().is_some_and(|name| name == LOCK || engine::is_store_file(name))
     };

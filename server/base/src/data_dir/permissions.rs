@@ -24,7 +24,7 @@ const MEMBER_FILES: [&str; 16] = [
 ];
 
 /// Makes a starting member's data directory accessible to its owner only. Logs a warning for each failure.
-pub(crate) fn restrict_for_server(disk: DirDisk) -> DirDisk {
+pub fn restrict_for_server(disk: DirDisk) -> DirDisk {
     for warning in restrict(&disk) {
         tracing::warn!(%warning, "data directory permissions are too open");
     }

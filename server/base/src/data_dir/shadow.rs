@@ -7,7 +7,7 @@ use engine::disk::{Disk, ShadowDisk};
 use super::{IDENTITY, JOINING, MANIFEST_POINTER};
 
 /// Returns a view of the complete store in `disk`, whose writes go to memory.
-pub(crate) fn shadow(disk: &dyn Disk) -> Result<ShadowDisk, Box<dyn Error>> {
+pub fn shadow(disk: &dyn Disk) -> Result<ShadowDisk, Box<dyn Error>> {
     super::swap::check_finished(disk)?;
     let mut names = disk.list()?;
     let has = |file: &str| names.iter().any(|name| name == file);

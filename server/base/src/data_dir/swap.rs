@@ -74,7 +74,7 @@ pub(crate) fn is_undoing(path: &Path, disk: &dyn Disk) -> Result<bool, ServeErro
 }
 
 /// Finishes a committed swap, or removes the files of one that was not committed.
-pub(crate) fn settle(path: &Path, disk: &dyn Disk) -> Result<(), ServeError> {
+pub fn settle(path: &Path, disk: &dyn Disk) -> Result<(), ServeError> {
     [RECOVERY, UNDO].into_iter().try_for_each(|swap| settle_one(path, disk, swap))
 }
 

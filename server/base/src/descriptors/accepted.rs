@@ -16,7 +16,7 @@ use super::ledger::{Stage, Staged};
 use crate::runtime::stream::Stream;
 
 /// An accepted connection. Dropping it closes the socket and returns the descriptor to the budget.
-pub(crate) struct Accepted {
+pub struct Accepted {
     slot: Slot,
     /// The byte that was read by [`Accepted::first_byte`], and not delivered yet.
     peeked: Option<u8>,
@@ -24,7 +24,7 @@ pub(crate) struct Accepted {
 
 /// Reports a connection's progress to the budget. It does not keep the connection open.
 #[derive(Clone)]
-pub(crate) struct Slot {
+pub struct Slot {
     budget: Arc<Budget>,
     id: u64,
     shared: Arc<Shared>,
@@ -49,7 +49,7 @@ enum Direction {
 
 impl Slot {
     /// Records that a request has arrived on the connection.
-    pub(crate) fn requested(&self) {
+    pub fn requested(&self) {
         self.shared.0.lock().stage = Stage::SentRequest;
     }
 
@@ -88,12 +88,12 @@ impl Accepted {
         Accepted { slot: Slot { budget, id, shared }, peeked: None }
     }
 
-    pub(crate) fn slot(&self) -> Slot {
+    pub fn slot(&self) -> Slot {
         self.slot.clone()
     }
 
     /// Waits for the first byte that the other end sends. The next read returns it again.
-    pub(crate) async fn first_byte(&mut self) -> io::Result<u8> {
+    pub async fn first_byte(&mut self) -> io::Result<u8> {
         let byte = self.read_u8().await?;
         self.peeked = Some(byte);
         Ok(byte)
@@ -131,6 +131,7 @@ impl Drop for Accepted {
 }
 
 impl AsyncRead for Accepted {
+    #[inline]
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -145,10 +146,12 @@ impl AsyncRead for Accepted {
 }
 
 impl AsyncWrite for Accepted {
+    #[inline]
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll(Direction::Write, context, |stream, context| stream.poll_write(context, bytes))
     }
 
+    #[inline]
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -157,15 +160,18 @@ impl AsyncWrite for Accepted {
         self.poll(Direction::Write, context, |stream, context| stream.poll_write_vectored(context, parts))
     }
 
+    #[inline]
     fn is_write_vectored(&self) -> bool {
         true
     }
 
     /// Nothing is buffered at this layer.
+    #[inline]
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
+    #[inline]
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.poll(Direction::Write, context, |stream, context| stream.poll_shutdown(context))
     }

@@ -31,7 +31,7 @@ const DISPLACEABLE: [Class; 2] = [Class::Unidentified, Class::Metrics];
 
 /// The purpose of a connection. Earlier variants are closed first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Class {
+pub enum Class {
     /// A connection to a peer port whose peer handshake has not succeeded yet.
     Unidentified,
     Metrics,

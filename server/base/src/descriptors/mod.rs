@@ -30,16 +30,16 @@ use tokio::time::Instant;
 use crate::runtime::stream::Stream;
 use crate::util::task::spawn;
 use accepted::Shared;
-pub(crate) use accepted::{Accepted, Slot};
-pub(crate) use ledger::Class;
+pub use accepted::{Accepted, Slot};
+pub use ledger::Class;
 use ledger::{Entry, Ledger, Verdict};
-pub(crate) use process::raise_limit;
+pub use process::raise_limit;
 
 /// Minimum time between two warnings about a shortage of file descriptors.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Admits and evicts the connections of all listeners.
-pub(crate) struct Budget {
+pub struct Budget {
     ledger: Mutex<Ledger<Arc<Shared>>>,
     /// Wakes the listeners that wait for a descriptor.
     freed: Notify,
@@ -50,7 +50,7 @@ pub(crate) struct Budget {
 
 impl Budget {
     /// Creates a budget, and spawns the task that counts open descriptors until the current runtime ends.
-    pub(crate) fn start() -> Arc<Budget> {
+    pub fn start() -> Arc<Budget> {
         let budget = Arc::new(Budget {
             ledger: Mutex::new(Ledger::new(process::usage())),
             freed: Notify::new(),
@@ -63,18 +63,13 @@ impl Budget {
 
     /// Records that the store is open. Until then, each connection class may use only its reserved
     /// descriptors, because a store opens all its files at once.
-    pub(crate) fn store_opened(&self) {
+    pub fn store_opened(&self) {
         self.ledger.lock().has_store = true;
         self.recount();
     }
 
     /// Admits a connection from `host`, evicting another if necessary. Only [`Class::Client`] ever waits.
-    pub(crate) async fn admit(
-        self: &Arc<Self>,
-        stream: Stream,
-        class: Class,
-        host: Option<IpAddr>,
-    ) -> Accepted {
+    pub async fn admit(self: &Arc<Self>, stream: Stream, class: Class, host: Option<IpAddr>) -> Accepted {
         let shared = Arc::new(Shared::new(stream));
         loop {
             let freed = self.freed.notified();

@@ -17,7 +17,7 @@ pub(super) struct Usage {
 
 /// Raises the soft limit on open files to the hard limit. The soft limit usually defaults to 1024, for the
 /// sake of old programs; Go programs, including etcd, raise it too.
-pub(crate) fn raise_limit() {
+pub fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
     let most = Rlimit { current: limit.maximum, ..limit };
     if let Err(error) = setrlimit(Resource::Nofile, most) {

@@ -22,10 +22,10 @@ use crate::values::url::Url;
 #[derive(Debug, Clone)]
 pub struct Records {
     /// The domain of the records.
-    pub domain: String,
+    pub(crate) domain: String,
     /// A suffix for the service name, which follows `etcd-server` or `etcd-server-ssl` after a dash; empty
     /// for none.
-    pub service: String,
+    pub(crate) service: String,
 }
 
 /// A member's address from an SRV record.

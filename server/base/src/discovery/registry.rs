@@ -26,11 +26,11 @@ const PAUSE_DOUBLINGS_MAX: u32 = 8;
 #[derive(Debug, Clone)]
 pub struct Registry {
     /// The discovery token, which identifies the cluster.
-    pub token: String,
+    pub(crate) token: String,
     /// The endpoints and credentials of the discovery service.
-    pub store: ClientOptions,
+    pub(crate) store: ClientOptions,
     /// How long one request may take.
-    pub request_timeout: Duration,
+    pub(crate) request_timeout: Duration,
 }
 
 /// A member's registration.

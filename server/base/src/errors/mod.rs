@@ -14,9 +14,9 @@ pub use serve::ServeError;
 #[error("{}: {reason}", path.display())]
 pub struct FileError {
     /// The file.
-    pub path: PathBuf,
+    pub(crate) path: PathBuf,
     /// Why the file cannot be used.
-    pub reason: String,
+    pub(crate) reason: String,
 }
 
 impl FileError {

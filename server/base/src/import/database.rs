@@ -10,9 +10,10 @@ use raft::{GrantedLease, ImportedChange, Policies};
 use serde::Deserialize;
 use sorted::VecSet;
 
-use crate::api::{POLICIES_KEY, StoredLease, permission_of};
 use crate::bolt::{Items, ReadError, Reader};
 use crate::protocol::pb::{authpb, etcdserverpb, mvccpb};
+use crate::protocol::stored::{POLICIES_KEY, StoredLease};
+use crate::protocol::translate::permission_of;
 
 /// All of etcd's buckets. A database with any other is of an unknown version.
 const BUCKETS: [&str; 10] = [
@@ -33,7 +34,7 @@ const VERSIONS: [&str; 2] = ["3.6.0", "3.7.0"];
 type Result<T> = std::result::Result<T, ReadError>;
 
 /// An open database, all of whose buckets are known.
-pub(crate) struct Database(Reader);
+pub struct Database(Reader);
 
 /// A member's raft position when its database was last written.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -74,7 +75,7 @@ impl Database {
     ///
     /// # Errors
     /// [`ReadError::Foreign`] if it has other buckets than etcd's, or is of another version.
-    pub(crate) fn new(reader: Reader) -> Result<Database> {
+    pub fn new(reader: Reader) -> Result<Database> {
         let names = reader.buckets()?;
         if names.iter().any(|name| !BUCKETS.iter().any(|known| known.as_bytes() == name)) {
             return Err(ReadError::Foreign("unknown bucket, possibly from a newer version of etcd"));
@@ -197,7 +198,7 @@ impl Database {
     }
 
     /// Users and roles, and whether authentication is enabled.
-    pub(crate) fn accounts(&self) -> Result<Accounts> {
+    pub fn accounts(&self) -> Result<Accounts> {
         let mut accounts = Accounts::default();
         if let Some(mut facts) = self.0.bucket("auth")? {
             while let Some((key, value)) = facts.next_item()? {

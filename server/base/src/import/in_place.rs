@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use super::membership::Membership;
 use super::source::{self, Source};
-pub(crate) use super::tail::EntryId;
+pub use super::tail::EntryId;
 use super::tail::{Extent, Owner};
 use super::{ImportOptions, write};
 use crate::config::Config;
@@ -37,10 +37,10 @@ const HEAD_BYTES: u64 = 128 * 1024;
 
 /// Where the store of a data directory is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Location {
-    pub(crate) path: PathBuf,
+pub struct Location {
+    pub path: PathBuf,
     /// Whether the store has to be imported first.
-    pub(crate) needs_import: bool,
+    pub needs_import: bool,
 }
 
 /// Finds the store of the configured data directory; changes nothing. [`EtcdMember::open`] may still reject an
@@ -49,7 +49,7 @@ pub(crate) struct Location {
 /// # Errors
 /// [`ServeError::Config`] if the directory is etcd's and may not be imported, or if etcd's database has changed
 /// since it was imported; [`ServeError::DataDir`] if that cannot be checked.
-pub(crate) fn locate(config: &Config) -> Result<Location, ServeError> {
+pub fn locate(config: &Config) -> Result<Location, ServeError> {
     let (data_dir, path) = (&config.data_dir, super::store_dir(&config.data_dir));
     if path != *data_dir {
         check_unchanged(data_dir, &path, &config.remedies.import())?;
@@ -65,21 +65,21 @@ pub(crate) fn locate(config: &Config) -> Result<Location, ServeError> {
 }
 
 /// The data directory of a stopped etcd member. It is locked against etcd until this value is dropped.
-pub(crate) struct EtcdMember {
+pub struct EtcdMember {
     /// The member's identity as of the end of its etcd log, in the form of a founder's origin.
-    pub(crate) origin: Origin,
+    pub origin: Origin,
     /// The set of raft voters at the etcd log's commit index, followed by the set after each later membership
     /// change.
-    pub(crate) voter_sets: Vec<BTreeSet<u64>>,
-    pub(crate) last: EntryId,
+    pub voter_sets: Vec<BTreeSet<u64>>,
+    pub last: EntryId,
     /// The last entry that it knows to be committed.
-    pub(crate) committed: EntryId,
+    pub committed: EntryId,
     /// Whether etcd has served under this identity.
-    pub(crate) has_run: bool,
+    pub has_run: bool,
     /// Whether the WAL has only the entries that found the cluster, as after `etcdutl snapshot restore`.
     is_untouched: bool,
     /// Whether a CORRUPT alarm names this member.
-    pub(crate) is_corrupt: bool,
+    pub is_corrupt: bool,
     data_dir: PathBuf,
     source: Source,
 }
@@ -89,11 +89,7 @@ impl EtcdMember {
     ///
     /// # Errors
     /// [`ServeError::Config`] if the directory cannot be imported, or needs `--import-etcd-data`.
-    pub(crate) fn open(
-        data_dir: &Path,
-        config: &Config,
-        settings: &Settings,
-    ) -> Result<EtcdMember, ServeError> {
+    pub fn open(data_dir: &Path, config: &Config, settings: &Settings) -> Result<EtcdMember, ServeError> {
         let source = Source::directory(data_dir, config.etcd_wal_dir.as_deref(), Extent::All, settings);
         match source.and_then(|source| EtcdMember::of(data_dir, source)) {
             Ok(member) if config.import_etcd_data || member.is_untouched => Ok(member),
@@ -140,7 +136,7 @@ impl EtcdMember {
     ///
     /// # Errors
     /// As [`new_data_dir`].
-    pub(crate) fn create_store_dir(&self, settings: &Settings) -> Result<Arc<DirDisk>, ServeError> {
+    pub fn create_store_dir(&self, settings: &Settings) -> Result<Arc<DirDisk>, ServeError> {
         let disk = Arc::new(new_data_dir(&settings.data_dir)?);
         // Were the subdirectory's name lost in a power cut, the next start would import again and drop
         // acknowledged writes.
@@ -154,7 +150,7 @@ impl EtcdMember {
     ///
     /// # Errors
     /// From the disk.
-    pub(crate) fn record(&self, disk: &DirDisk, chosen: Option<EntryId>) -> Result<(), ServeError> {
+    pub fn record(&self, disk: &DirDisk, chosen: Option<EntryId>) -> Result<(), ServeError> {
         let database = Fingerprint::of(&self.data_dir).map_err(|error| failed(&self.data_dir, &error))?;
         let record = database.map(|database| Record { database, chosen, was_restored: self.is_untouched });
         Ok(sealed_json::store(disk, ETCD_SOURCE, &record)?)
@@ -164,7 +160,7 @@ impl EtcdMember {
     ///
     /// # Errors
     /// [`ServeError::Config`]; nothing is left of the new store.
-    pub(crate) fn import(
+    pub fn import(
         &self,
         disk: Arc<DirDisk>,
         identity: Identity,
@@ -188,12 +184,12 @@ impl EtcdMember {
 ///
 /// # Errors
 /// [`ServeError::Store`] if the record cannot be read.
-pub(crate) fn chosen(disk: &dyn Disk) -> Result<Option<EntryId>, ServeError> {
+pub fn chosen(disk: &dyn Disk) -> Result<Option<EntryId>, ServeError> {
     Ok(Record::load(disk)?.and_then(|record| record.chosen))
 }
 
 /// Whether the store on `disk` is known to be imported from a directory that `etcdutl` had just restored.
-pub(crate) fn was_restored(disk: &dyn Disk) -> bool {
+pub fn was_restored(disk: &dyn Disk) -> bool {
     matches!(Record::load(disk), Ok(Some(Record { was_restored: true, .. })))
 }
 

@@ -11,8 +11,9 @@ use raft::auth::AuthChange;
 use raft::request::{LeaseGrant, Txn, TxnOp};
 use raft::{Asker, LoggedRequest};
 
-use crate::api;
+use crate::protocol::nested::NestedTxn;
 use crate::protocol::pb::etcdserverpb as pb;
+use crate::protocol::translate;
 
 /// etcd's `InternalRaftRequest`, which has one request field set.
 #[derive(Clone, PartialEq, Message)]
@@ -26,7 +27,7 @@ struct Stored {
     #[prost(message, optional, tag = "5")]
     delete_range: Option<pb::DeleteRangeRequest>,
     #[prost(message, optional, tag = "6")]
-    txn: Option<api::NestedTxn>,
+    txn: Option<NestedTxn>,
     #[prost(message, optional, tag = "7")]
     compaction: Option<pb::CompactionRequest>,
     #[prost(message, optional, tag = "8")]
@@ -127,16 +128,16 @@ pub(super) fn meaning(data: &[u8]) -> Result<Meaning, &'static str> {
     let change = |change| Ok(Meaning::Requests(asker.clone(), vec![LoggedRequest::Auth(change)]));
     let request = |request| Ok(Meaning::Requests(asker.clone(), vec![request]));
     if let Some(put) = stored.put {
-        return request(LoggedRequest::Put(api::put(put)));
+        return request(LoggedRequest::Put(translate::put(put)));
     }
     if let Some(delete) = stored.delete_range {
-        return request(LoggedRequest::DeleteRange(api::delete_range(delete)));
+        return request(LoggedRequest::DeleteRange(translate::delete_range(delete)));
     }
     if let Some(txn) = stored.txn {
         if txn.is_too_deep {
             return Err("a transaction that is nested too deeply");
         }
-        let txn = api::txn(txn.request);
+        let txn = translate::txn(txn.request);
         return if is_known(&txn) {
             request(LoggedRequest::Txn(txn))
         } else {
@@ -193,7 +194,8 @@ pub(super) fn meaning(data: &[u8]) -> Result<Meaning, &'static str> {
         return change(AuthChange::DeleteRole { name: role.role });
     }
     if let Some(grant) = stored.role_grant_permission {
-        let permission = grant.perm.and_then(api::permission_of).ok_or("a permission of an unknown type")?;
+        let permission =
+            grant.perm.and_then(translate::permission_of).ok_or("a permission of an unknown type")?;
         return change(AuthChange::GrantPermission { role: grant.name, permission });
     }
     if let Some(pb::AuthRoleRevokePermissionRequest { role, key, range_end }) = stored.role_revoke_permission
@@ -259,8 +261,7 @@ mod tests {
                 failure: vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestTxn(inner)) }],
                 ..pb::TxnRequest::default()
             });
-            let stored =
-                Stored { txn: Some(api::NestedTxn { request, is_too_deep: false }), ..Stored::default() };
+            let stored = Stored { txn: Some(NestedTxn { request, is_too_deep: false }), ..Stored::default() };
             assert_eq!(meaning(&stored.encode_to_vec()).err(), want, "{depth}");
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use raft::request::Member;
 use serde::Deserialize;
 
-use crate::tools::wal::ConfChangeKind;
+use crate::wal::ConfChangeKind;
 
 /// etcd's members, as its log changes them.
 pub(super) struct Membership {

@@ -16,7 +16,7 @@
 
 mod compressed;
 mod database;
-pub(crate) mod in_place;
+pub mod in_place;
 mod logged;
 mod membership;
 mod source;
@@ -35,7 +35,7 @@ use crate::errors::ServeError;
 use crate::settings::Settings;
 use crate::util::clock;
 use compressed::Format;
-pub(crate) use database::Database;
+pub use database::Database;
 use database::{bump_marker, change};
 use source::Source;
 use tail::{Extent, TailError};
@@ -157,8 +157,6 @@ fn check_kind(source: &Path) -> Result<(), String> {
     }
     let reason = if source.to_str().is_some_and(|text| text.contains("://")) && !source.exists() {
         "a URL cannot be imported: download the snapshot first, or use `keelson restore` for backups in S3"
-    } else if source.is_dir() && super::backup::holds_backups(source) {
-        "it holds Keelson backups: use `keelson restore --from`"
     } else if source.exists() && !source.is_dir() && !source.is_file() {
         "a pipe or device cannot be imported: save the snapshot to a file first"
     } else {
@@ -213,19 +211,19 @@ fn fill(
 }
 
 /// An import in progress, after the keys of etcd's database have been loaded.
-pub(crate) struct Keys {
-    pub(crate) import: Import,
+pub struct Keys {
+    pub import: Import,
     /// Number of key changes that were imported.
     pub(crate) changes: u64,
     /// Number of leases that were imported.
     leases: u64,
     /// The newest marker of `etcdutl snapshot restore --bump-revision`. Markers are not imported; the
     /// compaction revision has their effect.
-    pub(crate) bump_marker: Option<Revision>,
+    pub bump_marker: Option<Revision>,
 }
 
 /// Starts an import with the contents of `database`.
-pub(crate) fn keys(
+pub fn keys(
     database: &Database,
     disk: Arc<DirDisk>,
     identity: Identity,

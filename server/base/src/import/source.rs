@@ -13,7 +13,7 @@ use super::database::{Database, Position, StoredMember};
 use super::tail::{Extent, Tail, TailError};
 use crate::bolt::Reader;
 use crate::settings::Settings;
-use crate::tools::wal::{ConfChangeKind, Log, Logged};
+use crate::wal::{ConfChangeKind, Log, Logged};
 
 /// The size of a snapshot's trailing checksum. A database without one is a multiple of `BLOCK_BYTES` long.
 const SUM_BYTES: u64 = 32;

@@ -17,7 +17,7 @@ use super::logged::{Meaning, meaning};
 use super::membership::Membership;
 use crate::protocol::pb::etcdserverpb::AlarmType;
 use crate::protocol::pb::etcdserverpb::alarm_request::AlarmAction;
-use crate::tools::wal::{ConfChangeKind, Log, LogError, Logged};
+use crate::wal::{ConfChangeKind, Log, LogError, Logged};
 
 /// Why the end of the log cannot be applied.
 #[derive(Debug, thiserror::Error)]
@@ -61,9 +61,9 @@ pub(super) enum Extent {
 /// The term and index of an entry in etcd's log. Of two logs, the one whose last entry compares greater is
 /// more up to date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct EntryId {
-    pub(crate) term: u64,
-    pub(crate) index: u64,
+pub struct EntryId {
+    pub term: u64,
+    pub index: u64,
 }
 
 /// The WAL entries that the database has not applied.

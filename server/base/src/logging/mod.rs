@@ -16,7 +16,7 @@ mod queue;
 mod rate_limit;
 mod rotation;
 mod time;
-pub(crate) mod traces;
+pub mod traces;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fs::OpenOptions;
@@ -37,13 +37,13 @@ use crate::util::{clock, redact};
 use crate::values::ValueError;
 
 use journal::Journal;
-pub(crate) use queue::DROPPED_LINES;
+pub use queue::DROPPED_LINES;
 use queue::{Priority, Queue};
 use rate_limit::RateLimit;
-pub(crate) use rate_limit::SUPPRESSED_LINES;
+pub use rate_limit::SUPPRESSED_LINES;
 use rotation::RotatingFile;
 pub use rotation::Rotation;
-pub(crate) use time::time_text;
+pub use time::time_text;
 
 /// The target of audit events, which are never rate-limited.
 pub(crate) const AUDIT: &str = "server::auth::audit";
@@ -120,7 +120,7 @@ pub enum Output {
 impl Output {
     /// Whether it is the systemd journal.
     #[must_use]
-    pub fn is_journal(&self) -> bool {
+    pub(crate) fn is_journal(&self) -> bool {
         matches!(self, Output::File(name) if name == "systemd/journal")
     }
 }

@@ -12,7 +12,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use crate::runtime::thread;
 
 /// Number of log lines that were lost because an output's queue was full or the write failed.
-pub(crate) static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
+pub static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
 
 /// How long a flush waits for an output.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tracing::callsite::Identifier;
 
 /// The number of log lines that the rate limit has suppressed.
-pub(crate) static SUPPRESSED_LINES: AtomicU64 = AtomicU64::new(0);
+pub static SUPPRESSED_LINES: AtomicU64 = AtomicU64::new(0);
 
 /// Maximum number of lines from one log statement per [`WINDOW`].
 const LINES_MAX: u64 = 100;

@@ -36,15 +36,15 @@ const COMPRESSED: &str = ".gz";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rotation {
     /// The size above which the file is rotated, bytes. Positive.
-    pub bytes_max: u64,
+    pub(crate) bytes_max: u64,
     /// Days after which a rotated file is removed; 0 for never.
-    pub age_days_max: u64,
+    pub(crate) age_days_max: u64,
     /// Maximum number of rotated files to keep; 0 keeps all.
-    pub backups_max: u64,
+    pub(crate) backups_max: u64,
     /// Whether to compress rotated files.
-    pub compress: bool,
+    pub(crate) compress: bool,
     /// The settings request file names in local time, which is not supported: names stay in UTC.
-    pub wants_local_time: bool,
+    pub(crate) wants_local_time: bool,
 }
 
 impl Rotation {
@@ -52,7 +52,7 @@ impl Rotation {
     ///
     /// # Errors
     /// etcd's error message.
-    pub fn from_json(text: &str) -> Result<Rotation, ValueError> {
+    pub(crate) fn from_json(text: &str) -> Result<Rotation, ValueError> {
         let value: Value = serde_json::from_str(text)
             .map_err(|error| ValueError::new(format!("improperly formatted log rotation config: {error}")))?;
         let invalid = |why: String| ValueError::new(format!("invalid log rotation config: {why}"));

@@ -9,7 +9,7 @@ use jiff::tz::Offset;
 pub(super) const SECONDS_PER_DAY: i64 = 24 * 60 * 60;
 
 /// Formats a Unix time like `2026-12-01T02:03:04.567890Z`.
-pub(crate) fn time_text(since_epoch: Duration) -> String {
+pub fn time_text(since_epoch: Duration) -> String {
     format!("{:.6}", Timestamp::UNIX_EPOCH.checked_add(since_epoch).unwrap_or(Timestamp::MAX))
 }
 

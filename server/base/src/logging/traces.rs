@@ -25,15 +25,15 @@ const LAST_SPANS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The trace collector, the sampling rate, and this member's identity in traces.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TraceSettings {
+pub(crate) struct TraceSettings {
     /// Host and port of the collector, which takes OTLP over gRPC.
-    pub collector: String,
+    pub(crate) collector: String,
     /// The `service.name` attribute.
-    pub service_name: String,
+    pub(crate) service_name: String,
     /// The `service.instance.id` attribute; empty for none.
-    pub instance_id: String,
+    pub(crate) instance_id: String,
     /// Calls per million that are sampled if the client made no sampling decision.
-    pub sampled_per_million: u32,
+    pub(crate) sampled_per_million: u32,
 }
 
 /// Creates and exports the spans of calls.
@@ -51,7 +51,7 @@ impl Traces {
     ///
     /// # Errors
     /// If the address is invalid, or the exporter's thread cannot start.
-    pub fn open(settings: &TraceSettings) -> Result<Arc<Traces>, String> {
+    pub(crate) fn open(settings: &TraceSettings) -> Result<Arc<Traces>, String> {
         let mut builder = Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).thread_name("keelson-traces").enable_all().build();
         let runtime = runtime.map_err(|error| error.to_string())?;
@@ -77,7 +77,7 @@ impl Traces {
     }
 
     /// Starts the span of a call that has just arrived; `None` if it is not sampled.
-    pub(crate) fn begin(&self, path: &str, headers: &HeaderMap) -> Option<Context> {
+    pub fn begin(&self, path: &str, headers: &HeaderMap) -> Option<Context> {
         let method = path.trim_start_matches('/').to_owned();
         let parent = self.parents.extract_with_context(&Context::new(), &Headers(headers));
         let attributes =
@@ -88,7 +88,7 @@ impl Traces {
     }
 
     /// Starts a child span of `call`, backdated to `began`.
-    pub(crate) fn step(
+    pub fn step(
         &self,
         call: &Context,
         name: &'static str,

@@ -30,7 +30,7 @@ static SOURCE: OnceLock<IpAddr> = OnceLock::new();
 
 /// Implements the feature gate `SetMemberLocalAddr`: binds outgoing peer connections to the first advertised
 /// IP address that is not loopback.
-pub(crate) fn set_source(advertised: &[String]) {
+pub fn set_source(advertised: &[String]) {
     let Some(address) = source_among(advertised) else {
         return tracing::warn!(
             "SetMemberLocalAddr has no effect: --initial-advertise-peer-urls has no IP address other than loopback"

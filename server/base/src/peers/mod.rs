@@ -5,19 +5,18 @@
 //! matches its configuration, and that it has not been bootstrapped before. A member that was bootstrapped
 //! earlier and has since lost its data is rejected.
 
-pub(crate) mod egress;
+pub mod egress;
 pub(crate) mod probe;
-pub(crate) mod roster;
+pub mod roster;
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::header;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use http::{HeaderValue, Request, Response, StatusCode, Version};
+use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
@@ -38,7 +37,7 @@ use crate::tls::{Revocable, Tls};
 use crate::util::task::spawn;
 
 /// The HTTP path that is upgraded to raft's stream.
-pub(crate) const PATH: &str = "/keelson/raft";
+pub const PATH: &str = "/keelson/raft";
 /// The protocol name in the `Upgrade` header.
 const PROTOCOL: HeaderValue = HeaderValue::from_static("keelson-raft");
 /// The timeout for DNS, connecting and the TLS handshake of a one-off request to a peer. Raft's connections
@@ -178,7 +177,7 @@ fn certified_host(url: &Url) -> &str {
 ///
 /// # Errors
 /// If the request fails or times out, or the response body exceeds `bytes_max`.
-pub(crate) async fn call<B>(
+pub async fn call<B>(
     url: &str,
     tls: Option<&Arc<Tls>>,
     request: Request<B>,
@@ -230,7 +229,7 @@ fn io_error(error: hyper::Error) -> io::Error {
 }
 
 /// Upgrades a request at [`PATH`], and serves the stream that follows. Must be called on the home shard.
-pub(crate) fn upgrade<F: Future<Output = ()> + Send>(
+pub fn upgrade<F: Future<Output = ()> + Send>(
     request: &mut Request<Incoming>,
     serve: impl FnOnce(TokioIo<hyper::upgrade::Upgraded>, Box<dyn FnOnce() + Send>) -> F + Send + 'static,
 ) -> Response<Body> {
@@ -288,7 +287,7 @@ struct Told {
 ///
 /// # Errors
 /// The reason for the rejection, with etcd's message where etcd has one.
-pub(crate) async fn agree(origin: Origin, tls: Option<&Arc<Tls>>) -> Result<Origin, String> {
+pub async fn agree(origin: Origin, tls: Option<&Arc<Tls>>) -> Result<Origin, String> {
     let deadline = Instant::now() + JOIN_RETRY_TIME;
     loop {
         match agree_once(origin.clone(), tls).await {

@@ -25,7 +25,7 @@ const POLL_PAUSE: Duration = Duration::from_secs(1);
 const REPORT_TTL: Duration = Duration::from_secs(10);
 
 /// The other members, during one start of this member.
-pub(crate) struct Roster {
+pub struct Roster {
     tls: Arc<Tls>,
     /// The other members' peer URLs in the flags. They count until the store is open, and while `is_late`.
     listed: Vec<String>,
@@ -39,7 +39,7 @@ pub(crate) struct Roster {
 impl Roster {
     /// Makes `tls` accept the other members, for as long as the result lives. `listed` is the cluster that the
     /// flags describe. `None` if `tls` needs no roster.
-    pub(crate) fn attach(tls: Option<&Arc<Tls>>, listed: Option<&Origin>) -> Option<Arc<Roster>> {
+    pub fn attach(tls: Option<&Arc<Tls>>, listed: Option<&Origin>) -> Option<Arc<Roster>> {
         let tls = tls.filter(|tls| tls.settings().trusts_members())?;
         let others =
             listed.into_iter().flat_map(|it| it.members.iter().filter(|member| member.id != it.member_id));
@@ -51,7 +51,7 @@ impl Roster {
     }
 
     /// Takes the members from `store` from now on, and also from the flags while `is_late` is raised.
-    pub(crate) fn follow(&self, store: &Store, is_late: Flag) {
+    pub fn follow(&self, store: &Store, is_late: Flag) {
         self.store.get_or_init(|| (store.clone(), is_late));
     }
 

@@ -21,14 +21,14 @@ const FIRST_BYTES: usize = 256;
 const TOGETHER_BYTES: usize = 32 * 1024;
 
 /// tonic's server for one call, with gzip, for requests of at most `largest` bytes.
-pub(crate) fn grpc<C: Codec>(codec: C, largest: usize) -> Grpc<C> {
+pub fn grpc<C: Codec>(codec: C, largest: usize) -> Grpc<C> {
     Grpc::new(codec)
         .max_decoding_message_size(largest)
         .accept_compressed(CompressionEncoding::Gzip)
         .send_compressed(CompressionEncoding::Gzip)
 }
 
-pub(crate) fn buffers() -> BufferSettings {
+pub fn buffers() -> BufferSettings {
     BufferSettings::new(FIRST_BYTES, TOGETHER_BYTES)
 }
 
@@ -64,7 +64,7 @@ where
 }
 
 /// Writes a message, and counts its bytes.
-pub(crate) fn encode(message: &impl Message, buffer: &mut EncodeBuf<'_>) {
+pub fn encode(message: &impl Message, buffer: &mut EncodeBuf<'_>) {
     let len = message.encoded_len();
     buffer.reserve(len);
     message.encode_raw(buffer);
@@ -95,7 +95,7 @@ impl<T: Message> Encoder for CountingEncoder<T> {
 ///
 /// # Errors
 /// [`Refusal::Undecodable`].
-pub(crate) fn decode<M: Message + Default>(message: impl Buf) -> Result<M, Status> {
+pub fn decode<M: Message + Default>(message: impl Buf) -> Result<M, Status> {
     wire_bytes().received.inc_by(message.remaining() as u64);
     M::decode(message).map_err(|error| Refusal::Undecodable(error.to_string()).into())
 }

@@ -139,7 +139,7 @@ pub fn status(error: &Error) -> Status {
 
 /// The gRPC status for a failed snapshot. An unavailable replica set is reported as `FailedPrecondition`:
 /// `etcdctl snapshot save` has no timeout and retries `Unavailable`, so it would hang while the set is down.
-pub(crate) fn snapshot_status(error: &Error) -> Status {
+pub fn snapshot_status(error: &Error) -> Status {
     match error {
         Error::SetUnavailable(_) => Status::failed_precondition(answer(error).1),
         _ => status(error),
@@ -147,7 +147,7 @@ pub(crate) fn snapshot_status(error: &Error) -> Status {
 }
 
 /// The status for a snapshot that may lack acknowledged writes. Its code is as in [`snapshot_status`].
-pub(crate) fn unconfirmed_snapshot() -> Status {
+pub fn unconfirmed_snapshot() -> Status {
     Status::failed_precondition(
         "keelson: no quorum has confirmed that this member is up to date; retry, or use another member. To back up what it \
          has, run `keelson backup --allow-stale`",
@@ -155,7 +155,7 @@ pub(crate) fn unconfirmed_snapshot() -> Status {
 }
 
 /// The status that a lagging member returns while it sheds its clients.
-pub(crate) fn left_behind() -> Status {
+pub fn left_behind() -> Status {
     Status::unavailable("keelson: member cannot keep up with the cluster; use another endpoint")
 }
 

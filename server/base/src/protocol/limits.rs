@@ -8,7 +8,7 @@ use raft::{Store, WatchQuota};
 use tonic::{Code, Status};
 
 /// Maximum nesting depth of transactions: as deep as etcd accepts with its default `--max-txn-ops`.
-pub(crate) const TXN_DEPTH_MAX: usize = 128;
+pub const TXN_DEPTH_MAX: usize = 128;
 /// Maximum length of the name of a new user or role.
 const NAME_BYTES_MAX: usize = 4096;
 /// Maximum number of leases in a cluster.
@@ -22,7 +22,7 @@ const USAGE_PREFIX_BYTES_MAX: usize = 1024;
 
 /// A limit that a request exceeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Exceeded {
+pub enum Exceeded {
     #[error("keelson: txn request is nested more than {TXN_DEPTH_MAX} levels deep; flatten it")]
     TxnDepth,
     #[error("keelson: {kind} name is too long: {bytes} bytes, the limit is {NAME_BYTES_MAX}")]
@@ -51,7 +51,7 @@ impl From<Exceeded> for Status {
 ///
 /// # Errors
 /// [`Exceeded::Name`].
-pub(crate) fn check_name(kind: &'static str, name: &str) -> Result<(), Exceeded> {
+pub fn check_name(kind: &'static str, name: &str) -> Result<(), Exceeded> {
     if name.len() > NAME_BYTES_MAX { Err(Exceeded::Name { kind, bytes: name.len() }) } else { Ok(()) }
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn check_name(kind: &'static str, name: &str) -> Result<(), Exceeded>
 ///
 /// # Errors
 /// [`Exceeded::Leases`].
-pub(crate) fn check_lease_grant(store: &Store) -> Result<(), Exceeded> {
+pub fn check_lease_grant(store: &Store) -> Result<(), Exceeded> {
     if store.lease_count() >= LEASES_MAX { Err(Exceeded::Leases) } else { Ok(()) }
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn check_lease_grant(store: &Store) -> Result<(), Exceeded> {
 ///
 /// # Errors
 /// [`Exceeded::Rows`].
-pub(crate) fn check_rows(rows: u32) -> Result<(), Exceeded> {
+pub fn check_rows(rows: u32) -> Result<(), Exceeded> {
     if rows as usize > ROWS_MAX { Err(Exceeded::Rows(rows)) } else { Ok(()) }
 }
 
@@ -75,11 +75,11 @@ pub(crate) fn check_rows(rows: u32) -> Result<(), Exceeded> {
 ///
 /// # Errors
 /// [`Exceeded::UsagePrefix`].
-pub(crate) fn check_usage_prefix(prefix: &[u8]) -> Result<(), Exceeded> {
+pub fn check_usage_prefix(prefix: &[u8]) -> Result<(), Exceeded> {
     if prefix.len() > USAGE_PREFIX_BYTES_MAX { Err(Exceeded::UsagePrefix(prefix.len())) } else { Ok(()) }
 }
 
 /// The watch quota of a new connection.
-pub(crate) fn watch_quota() -> WatchQuota {
+pub fn watch_quota() -> WatchQuota {
     WatchQuota::new(STREAM_WATCHES_MAX, CONNECTION_WATCHES_MAX)
 }

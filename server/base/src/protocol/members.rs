@@ -25,12 +25,12 @@ impl<'a> Shown<'a> {
 }
 
 /// A member as etcd's database stores it.
-pub(crate) fn stored(member: &Member) -> Vec<u8> {
+pub fn stored(member: &Member) -> Vec<u8> {
     serde_json::to_vec(&Shown::new(member)).expect("plain data")
 }
 
 /// The body of `/members`.
-pub(crate) fn json(members: &[Member]) -> String {
+pub fn json(members: &[Member]) -> String {
     let shown: Vec<Shown<'_>> = members.iter().map(Shown::new).collect();
     let mut text = serde_json::to_string(&shown).expect("plain data");
     text.push('\n');

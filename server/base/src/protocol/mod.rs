@@ -2,23 +2,29 @@
 //!
 //! * [`pb`] has the protobuf messages and service traits. [`codec`] encodes and decodes the messages, and
 //!   `traffic` counts their bytes.
+//! * `nested` decodes nested transactions, and `translate` converts between messages and the store's types.
+//! * `checkpoints` has the metadata keys of backups, and `stored` the records in etcd's database.
 //! * [`error`] maps all errors to gRPC status codes and messages.
 //! * `limits` defines the request limits that Keelson adds to etcd's.
 //! * `version` defines the etcd versions that Keelson reports.
 //! * `members` serializes cluster members in etcd's JSON format.
 //! * [`space`] converts reports of space usage to protobuf and JSON.
 
+pub mod checkpoints;
 pub mod codec;
 pub mod error;
-pub(crate) mod limits;
-pub(crate) mod members;
+pub mod limits;
+pub mod members;
+pub mod nested;
 pub mod pb;
 pub mod space;
-pub(crate) mod traffic;
-pub(crate) mod version;
+pub mod stored;
+pub mod traffic;
+pub mod translate;
+pub mod version;
 
 /// The gRPC metadata key with which `Sets.SetMemberAdd` adds a standby. Released messages cannot get a field.
-pub(crate) const STANDBY_KEY: &str = "keelson-standby";
+pub const STANDBY_KEY: &str = "keelson-standby";
 
 /// The request metadata with the newest cluster version whose admission policies the client can decode.
-pub(crate) const POLICY_VERSION_KEY: &str = "keelson-policy-version";
+pub const POLICY_VERSION_KEY: &str = "keelson-policy-version";

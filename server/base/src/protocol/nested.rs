@@ -23,11 +23,11 @@ const REQUEST_TXN: u32 = 4;
 
 /// A `TxnRequest` that is decoded with a limit on its nesting depth.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct NestedTxn {
-    pub(crate) request: TxnRequest,
+pub struct NestedTxn {
+    pub request: TxnRequest,
     /// Whether the nesting limit was exceeded. The deeper transactions are then empty in `request`, which
     /// must not be executed.
-    pub(crate) is_too_deep: bool,
+    pub is_too_deep: bool,
 }
 
 impl Message for NestedTxn {

@@ -14,6 +14,7 @@ pub struct WireBytes {
 }
 
 /// The process's [`WireBytes`]. They are global because tonic constructs codecs without arguments.
+#[inline]
 pub fn wire_bytes() -> &'static WireBytes {
     static BYTES: OnceLock<WireBytes> = OnceLock::new();
     let counter = |name, help| IntCounter::new(name, help).expect("a valid name");

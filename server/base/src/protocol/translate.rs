@@ -2,11 +2,13 @@
 //! not copied.
 
 use bytes::Bytes;
+use raft::auth::{Access, Permission};
 use raft::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeAnswer, KeyValue, Member, Put, PutAnswer,
     Range, RangeAnswer, SortOrder, SortTarget, Txn, TxnAnswer, TxnOp, TxnOpAnswer,
 };
 
+use crate::protocol::pb::authpb::{self, permission::Type};
 use crate::protocol::pb::etcdserverpb::{self as pb, compare, range_request, request_op, response_op};
 use crate::protocol::pb::mvccpb;
 
@@ -14,7 +16,8 @@ use crate::protocol::pb::mvccpb;
 /// defined for it.
 const LAST_CHANGE: i32 = 1000;
 
-pub(super) fn range(request: pb::RangeRequest) -> Range {
+#[inline]
+pub fn range(request: pb::RangeRequest) -> Range {
     let sort_order = match range_request::SortOrder::try_from(request.sort_order) {
         Ok(range_request::SortOrder::None) => SortOrder::None,
         Ok(range_request::SortOrder::Ascend) => SortOrder::Ascend,
@@ -46,17 +49,20 @@ pub(super) fn range(request: pb::RangeRequest) -> Range {
     }
 }
 
-pub(crate) fn put(request: pb::PutRequest) -> Put {
+#[inline]
+pub fn put(request: pb::PutRequest) -> Put {
     let pb::PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease } = request;
     Put { key, value, lease, prev_kv, ignore_value, ignore_lease }
 }
 
-pub(crate) fn delete_range(request: pb::DeleteRangeRequest) -> DeleteRange {
+#[inline]
+pub fn delete_range(request: pb::DeleteRangeRequest) -> DeleteRange {
     let pb::DeleteRangeRequest { key, range_end, prev_kv } = request;
     DeleteRange { key, range_end, prev_kv }
 }
 
-pub(crate) fn txn(request: pb::TxnRequest) -> Txn {
+#[inline]
+pub fn txn(request: pb::TxnRequest) -> Txn {
     Txn {
         compare: request.compare.into_iter().map(condition).collect(),
         success: request.success.into_iter().map(operation).collect(),
@@ -108,32 +114,37 @@ fn condition(condition: pb::Compare) -> Compare {
     Compare { key, range_end, result, target }
 }
 
-pub(crate) fn pair(pair: KeyValue) -> mvccpb::KeyValue {
+#[inline]
+pub fn pair(pair: KeyValue) -> mvccpb::KeyValue {
     let KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
     mvccpb::KeyValue { key, create_revision, mod_revision, version, value, lease }
 }
 
-pub(super) fn pairs(pairs: Vec<KeyValue>) -> Vec<mvccpb::KeyValue> {
+#[inline]
+pub(crate) fn pairs(pairs: Vec<KeyValue>) -> Vec<mvccpb::KeyValue> {
     pairs.into_iter().map(pair).collect()
 }
 
 type Header = Option<pb::ResponseHeader>;
 
-pub(super) fn range_answer(header: Header, answer: RangeAnswer) -> pb::RangeResponse {
+#[inline]
+pub fn range_answer(header: Header, answer: RangeAnswer) -> pb::RangeResponse {
     pb::RangeResponse { header, kvs: pairs(answer.kvs), more: answer.more, count: answer.count }
 }
 
-pub(super) fn put_answer(header: Header, answer: PutAnswer) -> pb::PutResponse {
+#[inline]
+pub fn put_answer(header: Header, answer: PutAnswer) -> pb::PutResponse {
     pb::PutResponse { header, prev_kv: answer.prev_kv.map(pair) }
 }
 
-pub(super) fn delete_range_answer(header: Header, answer: DeleteRangeAnswer) -> pb::DeleteRangeResponse {
+#[inline]
+pub fn delete_range_answer(header: Header, answer: DeleteRangeAnswer) -> pb::DeleteRangeResponse {
     pb::DeleteRangeResponse { header, deleted: answer.deleted, prev_kvs: pairs(answer.prev_kvs) }
 }
 
 /// Converts a transaction's result to protobuf. The header of an operation's response has only a revision;
 /// that of a nested transaction is empty.
-pub(super) fn txn_answer(header: Header, answer: TxnAnswer) -> pb::TxnResponse {
+pub fn txn_answer(header: Header, answer: TxnAnswer) -> pb::TxnResponse {
     let TxnAnswer { succeeded, answers, revisions } = answer;
     let operation = |(answer, revision)| {
         let header = Some(pb::ResponseHeader { revision, ..pb::ResponseHeader::default() });
@@ -156,9 +167,21 @@ pub(super) fn txn_answer(header: Header, answer: TxnAnswer) -> pb::TxnResponse {
     }
 }
 
-pub(super) fn member(member: Member) -> pb::Member {
+pub fn member(member: Member) -> pb::Member {
     let Member { id, name, peer_urls, client_urls, is_learner } = member;
     pb::Member { id, name, peer_ur_ls: peer_urls, client_ur_ls: client_urls, is_learner }
+}
+
+/// Converts a protobuf permission; `None` if its type is unknown. (etcd accepts unknown types, which permit
+/// nothing.)
+pub fn permission_of(permission: authpb::Permission) -> Option<Permission> {
+    let authpb::Permission { perm_type, key, range_end } = permission;
+    let access = match Type::try_from(perm_type).ok()? {
+        Type::Read => Access::Read,
+        Type::Write => Access::Write,
+        Type::Readwrite => Access::ReadWrite,
+    };
+    Some(Permission { access, key, range_end })
 }
 
 #[cfg(test)]

@@ -18,10 +18,10 @@ use engine::disk::{DirDisk, Disk};
 use raft::{RecoverOptions, Recovery, StoppedMember, Survivors};
 use serde::{Deserialize, Serialize};
 
-use super::import::store_dir;
 use crate::data_dir::shadow::shadow;
 use crate::data_dir::{has_member, swap};
 use crate::errors::ServeError;
+use crate::import::store_dir;
 use crate::settings::Settings;
 use crate::util::clock;
 
@@ -106,12 +106,12 @@ pub async fn run(
 /// The highest revision at which a recovery of `data_dir` began, as far as the stores that it has kept tell;
 /// 0 if there is none. `data_dir` may itself be such a store.
 #[must_use]
-pub(super) fn highest_revision(data_dir: &Path) -> i64 {
+pub fn highest_revision(data_dir: &Path) -> i64 {
     swap::reports::<Report>(&store_dir(data_dir)).iter().map(|it| it.revision).fold(0, i64::max)
 }
 
 /// Recovers the first of the locked directories, without contacting any peer.
-pub(crate) fn replace_store(
+pub fn replace_store(
     directories: &[(&dyn Disk, &Path)],
     options: &engine::Options,
     revision_bump: Option<u64>,

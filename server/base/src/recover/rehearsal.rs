@@ -10,8 +10,8 @@ use engine::disk::{DirDisk, Disk};
 use super::{Report, Source, not_locked};
 use crate::data_dir::{clear, finish_new, make_new};
 use crate::errors::ServeError;
+use crate::import::store_dir;
 use crate::settings::Settings;
-use crate::tools::import::store_dir;
 
 /// Writes what [`super::run`] would make of `survivor` and `others` into the new directory `target`. The
 /// old members and their backup location reject the result, and it does not stop them. Blocks on the disk.

@@ -13,8 +13,8 @@ use super::{Report, offline_options};
 use crate::data_dir::shadow::shadow;
 use crate::data_dir::{has_member, swap};
 use crate::errors::ServeError;
+use crate::import::store_dir;
 use crate::settings::Settings;
-use crate::tools::import::store_dir;
 
 /// A recovery that was undone.
 #[derive(Debug, Clone)]

@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_millis(1);
 /// Spawns the tasks of one shard. The default is the home shard's executor, whose tasks stay in the runtime
 /// that spawns them. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Executor(Option<Arc<Movable>>);
+pub struct Executor(Option<Arc<Movable>>);
 
 #[derive(Debug)]
 struct Movable {
@@ -42,12 +42,12 @@ struct Movable {
 impl Executor {
     /// Creates an executor whose tasks run on the `home` runtime or the shard's `own` runtime, as `placement`
     /// decides.
-    pub(crate) fn movable(placement: Arc<Placement>, home: Handle, own: Handle) -> Self {
+    pub fn movable(placement: Arc<Placement>, home: Handle, own: Handle) -> Self {
         Executor(Some(Arc::new(Movable { placement, home, own, has_ended: Mutex::new(false) })))
     }
 
     /// Starts a task of the shard.
-    pub(crate) fn spawn(&self, task: BoxFuture<'static, ()>) {
+    pub fn spawn(&self, task: BoxFuture<'static, ()>) {
         match &self.0 {
             None => drop(tokio::spawn(task)),
             Some(shard) => shard.spawn(task),
@@ -56,7 +56,7 @@ impl Executor {
 
     /// Stops polling the shard's tasks. Call it before the shard's own runtime shuts down; tasks on the other
     /// runtime are dropped when woken.
-    pub(crate) fn end(&self) {
+    pub fn end(&self) {
         if let Some(shard) = &self.0 {
             *shard.has_ended.lock() = true;
         }

@@ -8,8 +8,8 @@
 //! * `shard_threads` owns the threads and executors of all shards except the home shard, and the TLS threads.
 //! * `stream` wraps a socket so that it can move to another thread with its task.
 
-pub(crate) mod executor;
-pub(crate) mod placement;
-pub(crate) mod shard_threads;
-pub(crate) mod stream;
-pub(crate) mod thread;
+pub mod executor;
+pub mod placement;
+pub mod shard_threads;
+pub mod stream;
+pub mod thread;

@@ -27,7 +27,7 @@ const PACK: (f64, Duration) = (0.6, Duration::from_millis(250));
 
 /// Decides whether the shards are packed on one thread or spread over their own. Shared by all shards.
 #[derive(Debug)]
-pub(crate) struct Placement {
+pub struct Placement {
     /// The runtimes of all shards.
     runtimes: Vec<Handle>,
     is_spread: AtomicBool,
@@ -56,14 +56,14 @@ struct Worked {
 
 impl Placement {
     /// Creates the placement for the shards with these runtimes. They start packed.
-    pub(crate) fn new(runtimes: Vec<Handle>) -> Self {
+    pub fn new(runtimes: Vec<Handle>) -> Self {
         let last = Mutex::new(Sample::new(Duration::ZERO, &runtimes));
         let (is_spread, due_ms) = (AtomicBool::new(false), AtomicU64::new(0));
         Placement { runtimes, is_spread, began: Instant::now(), due_ms, last }
     }
 
     /// Creates a placement that keeps the shards on their own threads, and never samples the load.
-    pub(crate) fn always_spread(runtimes: Vec<Handle>) -> Self {
+    pub fn always_spread(runtimes: Vec<Handle>) -> Self {
         let (is_spread, due_ms) = (AtomicBool::new(true), AtomicU64::new(u64::MAX));
         Placement { is_spread, due_ms, ..Placement::new(runtimes) }
     }

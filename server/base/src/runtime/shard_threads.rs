@@ -29,7 +29,7 @@ const TLS_THREADS_MAX: usize = 16;
 
 /// The threads of all shards but the home shard, and the TLS threads. Dropping it drops their tasks, and joins the threads.
 #[derive(Debug)]
-pub(crate) struct ShardThreads {
+pub struct ShardThreads {
     shards: Vec<Shard>,
     tls: Vec<Executor>,
     /// Each thread ends when its sender is dropped.
@@ -49,7 +49,7 @@ struct Shard {
 ///
 /// # Errors
 /// [`ServeError::Thread`].
-pub(crate) fn runtime() -> Result<Runtime, ServeError> {
+pub fn runtime() -> Result<Runtime, ServeError> {
     let built = Builder::new_current_thread().enable_all().build();
     built.map_err(|source| ServeError::Thread { what: "a runtime".to_owned(), source })
 }
@@ -60,7 +60,7 @@ impl ShardThreads {
     ///
     /// # Errors
     /// [`ServeError::Thread`]; [`ServeError::Config`] if [`FORCED_SHARDS`] is invalid.
-    pub(crate) fn start(home: &Handle, shards_max: usize) -> Result<ShardThreads, ServeError> {
+    pub fn start(home: &Handle, shards_max: usize) -> Result<ShardThreads, ServeError> {
         let forced = forced_shards()?;
         let cores = forced.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
         let shards = cores.min(shards_max);
@@ -88,18 +88,18 @@ impl ShardThreads {
     }
 
     /// The executor for the clients of each shard, and the runtime of its thread.
-    pub(crate) fn for_clients(&self) -> impl Iterator<Item = (Executor, &Handle)> {
+    pub fn for_clients(&self) -> impl Iterator<Item = (Executor, &Handle)> {
         self.shards.iter().map(|shard| (shard.clients.clone(), &shard.runtime))
     }
 
     /// The executor of the TLS thread for the shard at `position` in [`ShardThreads::for_clients`], if there are
     /// any.
-    pub(crate) fn for_tls(&self, position: usize) -> Option<Executor> {
+    pub fn for_tls(&self, position: usize) -> Option<Executor> {
         Some(self.tls[position.checked_rem(self.tls.len())?].clone())
     }
 
     /// The spawner for the raft groups of each shard.
-    pub(crate) fn for_groups(&self) -> Vec<Spawner> {
+    pub fn for_groups(&self) -> Vec<Spawner> {
         let executors = self.shards.iter().map(|shard| shard.groups.clone());
         executors.map(|executor| Spawner::new(move |task| executor.spawn(task))).collect()
     }

@@ -12,7 +12,7 @@ use tokio::runtime::{self, Handle};
 /// A socket that is registered with the runtime of the task that last used it, so that it wakes no other
 /// thread. Only one task may use it at a time.
 #[derive(Debug)]
-pub(crate) struct Stream {
+pub struct Stream {
     /// The socket; `None` after its registration with a runtime has failed.
     registered: Option<Registered>,
     runtime: runtime::Id,
@@ -26,12 +26,12 @@ enum Registered {
 
 impl Stream {
     /// Wraps a TCP stream, which must be registered with the runtime of the calling task.
-    pub(crate) fn tcp(stream: TcpStream) -> Stream {
+    pub fn tcp(stream: TcpStream) -> Stream {
         Stream { registered: Some(Registered::Tcp(stream)), runtime: Handle::current().id() }
     }
 
     /// Wraps a Unix stream, which must be registered with the runtime of the calling task.
-    pub(crate) fn unix(stream: UnixStream) -> Stream {
+    pub fn unix(stream: UnixStream) -> Stream {
         Stream { registered: Some(Registered::Unix(stream)), runtime: Handle::current().id() }
     }
 
@@ -50,6 +50,7 @@ impl Stream {
 }
 
 impl AsyncRead for Stream {
+    #[inline]
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -60,6 +61,7 @@ impl AsyncRead for Stream {
 }
 
 impl AsyncWrite for Stream {
+    #[inline]
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -68,6 +70,7 @@ impl AsyncWrite for Stream {
         self.here()?.poll_write(context, bytes)
     }
 
+    #[inline]
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -76,15 +79,18 @@ impl AsyncWrite for Stream {
         self.here()?.poll_write_vectored(context, parts)
     }
 
+    #[inline]
     fn is_write_vectored(&self) -> bool {
         true
     }
 
     /// Nothing is buffered at this layer.
+    #[inline]
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
+    #[inline]
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.here()?.poll_shutdown(context)
     }

@@ -13,7 +13,7 @@ const STACK_BYTES: usize = 8 * 1024 * 1024;
 /// # Errors
 /// [`ServeError::Thread`].
 #[allow(clippy::disallowed_methods, reason = "all threads of the server are started here")]
-pub(crate) fn start<T: Send + 'static>(
+pub fn start<T: Send + 'static>(
     name: &str,
     body: impl FnOnce() -> T + Send + 'static,
 ) -> Result<JoinHandle<T>, ServeError> {

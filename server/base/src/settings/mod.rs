@@ -12,10 +12,10 @@ use raft::{Build, Dialer, MemberRules, Origin};
 use crate::auth::AuthSettings;
 use crate::auth::jwt::Jwt;
 use crate::config::{
-    AutoCompaction, Config, FeatureGates, KEELSON_COMMIT, KEELSON_VERSION, ListenUrl, MetricsDetail, Resolver,
+    Allowed, AutoCompaction, Config, FeatureGates, KEELSON_COMMIT, KEELSON_VERSION, ListenUrl, MetricsDetail,
+    Resolver,
 };
 use crate::errors::ServeError;
-use crate::http::Access;
 use crate::logging::traces::Traces;
 use crate::peers;
 use crate::tls::{Tls, TlsSettings};
@@ -159,12 +159,21 @@ pub struct ListenSettings {
     pub keepalive_min_time: Duration,
 }
 
+/// The allow-lists for hosts and origins.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Access {
+    /// Names that requests may be addressed to.
+    pub hosts: Allowed,
+    /// Origins of the web pages whose requests are served.
+    pub origins: Allowed,
+}
+
 impl Settings {
     /// The identity of a new member; a founder's has the replica sets of `--replication-factor`.
     ///
     /// # Errors
     /// [`ServeError::Config`] if the members do not form sets.
-    pub(crate) fn new_identity(&self, origin: Origin, store_id: u64) -> Result<raft::Identity, ServeError> {
+    pub fn new_identity(&self, origin: Origin, store_id: u64) -> Result<raft::Identity, ServeError> {
         let factor = self.replication_factor.filter(|_| origin.founds);
         let identity = raft::Identity::new(origin, store_id);
         let Some(factor) = factor else { return Ok(identity) };
@@ -174,7 +183,7 @@ impl Settings {
     }
 
     /// How to complete a store that this member is to start on.
-    pub(crate) fn finish_options(&self, bump: raft::Bump) -> raft::FinishOptions {
+    pub fn finish_options(&self, bump: raft::Bump) -> raft::FinishOptions {
         let max_version = self.dialer.build().max_version();
         raft::FinishOptions { bump, max_version, source_cluster_id: 0, drops_unusable_pins: true }
     }
@@ -183,11 +192,7 @@ impl Settings {
     ///
     /// # Errors
     /// [`ServeError::Config`] if the flags describe several replica sets.
-    pub(crate) fn undivided_identity(
-        &self,
-        origin: Origin,
-        store_id: u64,
-    ) -> Result<raft::Identity, ServeError> {
+    pub fn undivided_identity(&self, origin: Origin, store_id: u64) -> Result<raft::Identity, ServeError> {
         let identity = self.new_identity(origin, store_id)?;
         if identity.replication_factor().is_none() {
             return Ok(identity);
@@ -311,7 +316,7 @@ impl Settings {
     }
 
     /// The request timeout: as in etcd, 5 s plus two election timeouts.
-    pub(crate) fn request_timeout(&self) -> Duration {
+    pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + Duration::from_millis(self.election_ms.saturating_mul(2))
     }
 }

@@ -15,7 +15,7 @@ use crate::errors::FileError;
 
 /// Which servers a client trusts.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum ServerTrust<'a> {
+pub enum ServerTrust<'a> {
     /// Servers with a certificate from a CA in this file.
     CaFile(&'a Path),
     /// Servers with a certificate from a CA that the system trusts.
@@ -28,7 +28,7 @@ pub(crate) enum ServerTrust<'a> {
 ///
 /// # Errors
 /// [`FileError`] for the first file that cannot be used.
-pub(crate) fn client_config(
+pub fn client_config(
     trust: ServerTrust<'_>,
     certificate: Option<&PemFiles>,
 ) -> Result<ClientConfig, FileError> {

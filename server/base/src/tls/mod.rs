@@ -53,14 +53,14 @@ use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 
 pub use crate::errors::FileError;
-pub(crate) use client::{ServerTrust, client_config};
+pub use client::{ServerTrust, client_config};
 use files::{Files, Part};
 use material::Material;
 use members::Members;
 pub(crate) use members::Roster;
 pub use names::Names;
 pub use protocol::Protocol;
-pub(crate) use revocable::Revocable;
+pub use revocable::Revocable;
 pub use settings::{AllowedNames, Audience, Certificate, PemFiles, TlsSettings};
 use verify::{Check, Presented};
 
@@ -153,14 +153,14 @@ impl Tls {
     }
 
     /// The earliest expiry in each certificate file in use (`serving`, `dialing`, `ca`), in Unix seconds.
-    pub(crate) fn expiries(&self) -> Vec<(&'static str, i64)> {
+    pub fn expiries(&self) -> Vec<(&'static str, i64)> {
         self.material().expiries.clone()
     }
 
     /// Adds a read buffer to a peer's socket before the handshake. rustls reads 4 KiB at a time, and tokio
     /// allows a task 128 reads per poll, so without a buffer a busy member could not keep up with the events
     /// of other sets. Client sockets are too numerous to buffer.
-    pub(crate) fn buffered<S: AsyncRead>(&self, socket: S) -> BufReader<S> {
+    pub fn buffered<S: AsyncRead>(&self, socket: S) -> BufReader<S> {
         let is_peer = matches!(self.settings.audience, Audience::Peers);
         // Every read bypasses the smallest buffer.
         BufReader::with_capacity(if is_peer { PEER_BUFFER_BYTES } else { 1 }, socket)
@@ -207,7 +207,11 @@ impl Tls {
     ///
     /// # Errors
     /// If the handshake fails or times out, or either side rejects the other's certificate.
-    pub async fn connect<S>(&self, stream: S, host: &str) -> io::Result<tokio_rustls::client::TlsStream<S>>
+    pub(crate) async fn connect<S>(
+        &self,
+        stream: S,
+        host: &str,
+    ) -> io::Result<tokio_rustls::client::TlsStream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {

@@ -10,9 +10,9 @@ pub struct Names {
     /// The common name of its subject: a user's name. Empty if it has none.
     pub common_name: String,
     /// Its DNS SANs.
-    pub dns_names: Vec<String>,
+    pub(crate) dns_names: Vec<String>,
     /// Its IP address SANs.
-    pub ip_addresses: Vec<IpAddr>,
+    pub(crate) ip_addresses: Vec<IpAddr>,
 }
 
 impl Names {

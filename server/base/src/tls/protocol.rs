@@ -53,7 +53,7 @@ impl Protocol {
     ///
     /// # Errors
     /// Why the combination is invalid, with etcd's message where it has one.
-    pub fn parse(oldest: &str, newest: &str, suites: &[&str]) -> Result<Protocol, String> {
+    pub(crate) fn parse(oldest: &str, newest: &str, suites: &[&str]) -> Result<Protocol, String> {
         let only_tls13 = oldest == "TLS1.3";
         let only_tls12 = newest == "TLS1.2";
         if only_tls13 && only_tls12 {

@@ -14,7 +14,7 @@ use super::{RELOAD_INTERVAL, Tls};
 use crate::util::clock;
 
 /// A TLS stream whose reads and writes fail once a revocation list has one of the other side's certificates.
-pub(crate) struct Revocable<S> {
+pub struct Revocable<S> {
     stream: S,
     tls: Arc<Tls>,
     /// Serial numbers of the presented certificates; empty if the port has no revocation file.
@@ -25,7 +25,7 @@ pub(crate) struct Revocable<S> {
 
 impl<S> Revocable<S> {
     /// Wraps `stream`. `presented` returns the certificates that the other side presented on it.
-    pub(crate) fn new(
+    pub fn new(
         tls: &Arc<Tls>,
         stream: S,
         presented: impl FnOnce(&S) -> Option<&[CertificateDer<'static>]>,

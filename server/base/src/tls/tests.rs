@@ -14,8 +14,8 @@ use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
 use super::*;
 
-const FILES: &str = include_str!("../../testdata/certificates/files.txt");
-const VERDICTS: &str = include_str!("../../testdata/certificates/verdicts.txt");
+const FILES: &str = include_str!("../../../testdata/certificates/files.txt");
+const VERDICTS: &str = include_str!("../../../testdata/certificates/verdicts.txt");
 
 /// Certificates that etcd verifies and Keelson does not, with the reason. There is no list for the opposite.
 const STRICTER: [(&str, &str); 3] = [

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
     clippy::disallowed_methods,
     reason = "threads of the real process; a simulation runs their steps itself"
 )]
-pub(crate) fn now() -> Instant {
+pub fn now() -> Instant {
     Instant::now()
 }
 
@@ -17,17 +17,17 @@ pub(crate) fn now() -> Instant {
     clippy::disallowed_methods,
     reason = "the only read of the wall clock; it decides only when tokens, certificates and backups expire"
 )]
-pub(crate) fn since_epoch() -> Duration {
+pub fn since_epoch() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
 
 /// The wall time as the store records it, in Unix milliseconds.
-pub(crate) fn wall_time_ms() -> u64 {
+pub fn wall_time_ms() -> u64 {
     u64::try_from(since_epoch().as_millis()).unwrap_or(u64::MAX)
 }
 
 /// A number that differs from process to process.
-pub(crate) fn seed() -> u64 {
+pub fn seed() -> u64 {
     let nanos = u64::try_from(since_epoch().as_nanos()).unwrap_or(u64::MAX);
     nanos ^ (u64::from(std::process::id()) << 32)
 }

@@ -45,11 +45,12 @@ impl Flag {
     }
 
     /// Waits until the flag is lowered, or every clone of its `FlagPole` is dropped.
-    pub(crate) async fn lowered(&mut self) {
+    pub async fn lowered(&mut self) {
         let _ = self.0.wait_for(|up| !*up).await;
     }
 
-    pub(crate) fn is_raised(&self) -> bool {
+    #[inline]
+    pub fn is_raised(&self) -> bool {
         *self.0.borrow()
     }
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 /// The replacement for a redacted credential.
-pub(crate) const MASK: &str = "***";
+pub const MASK: &str = "***";
 
 /// Masks the passwords of URLs, web identity tokens in their queries, and age's private keys. If all of
 /// `text` is a variable like `ETCD_ROOT_PASSWORD=value`, masks its value.
@@ -41,7 +41,7 @@ pub fn credentials(text: &str) -> Cow<'_, str> {
 }
 
 /// Masks the password of one address, which may be malformed or lack a scheme.
-pub(crate) fn address(text: &str) -> String {
+pub fn address(text: &str) -> String {
     let Some((user, host)) = text.rsplit_once('@') else { return text.to_owned() };
     let start = user.find("://").map_or(0, |at| at + "://".len());
     match user[start..].find(':') {

@@ -5,6 +5,6 @@ use tokio::task::JoinHandle;
 
 /// Starts a task on the caller's runtime, like `tokio::spawn`. tokio generates its task machinery for each
 /// type of future, and boxing makes that one type.
-pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+pub fn spawn(task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
     tokio::spawn(task.boxed())
 }

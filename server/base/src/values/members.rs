@@ -9,9 +9,9 @@ use super::url::Url;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InitialMember {
     /// Its name; unique in the cluster.
-    pub name: String,
+    pub(crate) name: String,
     /// Its peer URLs, sorted. Never empty.
-    pub peer_urls: Vec<Url>,
+    pub(crate) peer_urls: Vec<Url>,
 }
 
 /// Reads `NAME=URL` pairs; a name that occurs again has one more URL. Members are sorted by name.

@@ -5,10 +5,10 @@
 //! (`config`). Each type is also the mark by which `kind_of` tells what a flag takes, so that the
 //! command line knows which flags stand alone and the configuration file which YAML type to demand.
 
-pub(crate) mod members;
-pub(crate) mod size;
-pub(crate) mod spelling;
-pub(crate) mod url;
+pub mod members;
+pub mod size;
+pub mod spelling;
+pub mod url;
 
 use std::any::TypeId;
 use std::fmt;
@@ -75,7 +75,7 @@ pub(crate) fn kind_of(argument: &clap::Arg) -> Kind {
 
 /// A boolean flag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Switch(pub(crate) bool);
+pub(crate) struct Switch(pub bool);
 
 impl FromStr for Switch {
     type Err = ValueError;
@@ -91,7 +91,7 @@ impl FromStr for Switch {
 
 /// A number without sign, of at most 64 bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Whole(pub(crate) u64);
+pub(crate) struct Whole(pub u64);
 
 impl FromStr for Whole {
     type Err = ValueError;
@@ -103,7 +103,7 @@ impl FromStr for Whole {
 
 /// A number without sign, of at most 32 bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Whole32(pub(crate) u32);
+pub(crate) struct Whole32(pub u32);
 
 impl FromStr for Whole32 {
     type Err = ValueError;
@@ -118,7 +118,7 @@ impl FromStr for Whole32 {
 
 /// A number with sign, of at most 64 bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Signed(pub(crate) i64);
+pub(crate) struct Signed(pub i64);
 
 impl FromStr for Signed {
     type Err = ValueError;
@@ -193,7 +193,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, ValueError> {
 
 /// A duration in Go's notation: `300ms`, `1m30s`, `1.5h`, `-2s`, `0`; and with days of 24 hours, which Go lacks: `7d`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct GoDuration {
+pub struct GoDuration {
     /// May be negative, as in Go; most flags then mean "never".
     pub(crate) nanoseconds: i64,
 }
@@ -309,7 +309,7 @@ fn scaled(number: &str, scale: u64) -> Option<i128> {
 
 /// Words separated by commas, sorted, each once.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Words(pub(crate) Vec<String>);
+pub(crate) struct Words(pub Vec<String>);
 
 impl FromStr for Words {
     type Err = ValueError;

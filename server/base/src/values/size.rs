@@ -37,7 +37,7 @@ pub fn parse_size(text: &str) -> Result<u64, ValueError> {
 
 /// A number of bytes that fits `T`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Size<T = u64>(pub(crate) T);
+pub(crate) struct Size<T = u64>(pub T);
 
 impl<T: TryFrom<u64>> FromStr for Size<T> {
     type Err = ValueError;
@@ -49,7 +49,7 @@ impl<T: TryFrom<u64>> FromStr for Size<T> {
 
 /// A number of bytes, or a negative number for "no limit".
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct SignedSize(pub(crate) i64);
+pub(crate) struct SignedSize(pub i64);
 
 impl FromStr for SignedSize {
     type Err = ValueError;

@@ -3,7 +3,7 @@
 
 /// The form in which a start reads its settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Spelling {
+pub enum Spelling {
     Flag,
     /// A variable of this family: `ETCD` or `KEELSON`.
     Variable(&'static str),
@@ -12,7 +12,7 @@ pub(crate) enum Spelling {
 
 impl Spelling {
     /// The text that sets `flag` to `value`.
-    pub(crate) fn set(self, flag: &str, value: &str) -> String {
+    pub fn set(self, flag: &str, value: &str) -> String {
         match self {
             Spelling::Flag if value == "true" => format!("--{flag}"),
             Spelling::Flag => format!("--{flag}={value}"),
@@ -26,8 +26,8 @@ impl Spelling {
 
 /// The forms of the settings that decide which data a member starts with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Remedies {
-    pub(crate) import: Spelling,
+pub struct Remedies {
+    pub import: Spelling,
     pub(crate) data_dir: Spelling,
 }
 

@@ -17,7 +17,7 @@ use super::ValueError;
 
 /// How a URL is spoken to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Scheme {
+pub(crate) enum Scheme {
     /// TCP in the clear.
     Http,
     /// TCP with TLS.
@@ -30,12 +30,12 @@ pub enum Scheme {
 
 impl Scheme {
     /// Whether it needs certificates.
-    pub fn is_secure(self) -> bool {
+    pub(crate) fn is_secure(self) -> bool {
         matches!(self, Scheme::Https | Scheme::Unixs)
     }
 
     /// Whether it names a Unix socket.
-    pub fn is_unix(self) -> bool {
+    pub(crate) fn is_unix(self) -> bool {
         matches!(self, Scheme::Unix | Scheme::Unixs)
     }
 }
@@ -60,7 +60,7 @@ impl Url {
     }
 
     /// How it is spoken to.
-    pub fn scheme(&self) -> Scheme {
+    pub(crate) fn scheme(&self) -> Scheme {
         self.scheme
     }
 
@@ -70,12 +70,12 @@ impl Url {
     }
 
     /// The port; 0 for a Unix socket.
-    pub fn port(&self) -> u16 {
+    pub(crate) fn port(&self) -> u16 {
         self.port
     }
 
     /// The path of a Unix socket; empty for TCP.
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 }
@@ -155,7 +155,7 @@ fn split_host_port(address: &str) -> Option<(&str, &str)> {
 /// URLs separated by commas, sorted, each once. Empty text is an empty list; whether that means "the default" is the
 /// flag's business.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct UrlList(pub(crate) Vec<Url>);
+pub(crate) struct UrlList(pub Vec<Url>);
 
 impl FromStr for UrlList {
     type Err = ValueError;
@@ -235,7 +235,7 @@ impl ListenUrl {
     ///
     /// # Errors
     /// If the host is neither an IP address nor `localhost`: what a name resolves to may change or be many.
-    pub fn from_url(url: &Url) -> Result<ListenUrl, ValueError> {
+    pub(crate) fn from_url(url: &Url) -> Result<ListenUrl, ValueError> {
         let plain = if url.scheme.is_unix() {
             ListenUrl::unix(url.path.clone())
         } else if url.host == "localhost" || url.host.parse::<IpAddr>().is_ok() {
@@ -267,7 +267,7 @@ impl ListenUrl {
     }
 
     /// The host of a TCP address, without brackets.
-    pub fn host(&self) -> Option<&str> {
+    pub(crate) fn host(&self) -> Option<&str> {
         match &self.place {
             Place::Tcp { host, .. } => Some(host),
             Place::Unix { .. } => None,

@@ -13,11 +13,11 @@ use bytes::Buf as _;
 use engine::disk::{Disk as _, MemoryDisk};
 use prost::Message as _;
 
-use crate::tools::wal::{Log, LogError};
+use crate::wal::{Log, LogError};
 use fixture::{Record, WalFile, name};
 
 #[path = "../../../tests/common/wal.rs"]
-pub(crate) mod fixture;
+pub mod fixture;
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let mut first = WalFile::after(0);
@@ -83,5 +83,5 @@ fn sealed(mut bytes: &[u8], crc: &mut u32) -> Vec<u8> {
 
 #[test]
 fn mutated_etcd_logs_are_read_or_rejected() {
-    crate::util::mutate::run(4000, &seeds(), check);
+    crate::mutate::run(4000, &seeds(), check);
 }

@@ -6,7 +6,7 @@
 use prost::Message as _;
 use raft::activity::{Effect, Subject};
 
-use super::NestedTxn;
+use crate::protocol::nested::NestedTxn;
 use crate::protocol::pb::etcdserverpb::request_op::Request;
 use crate::protocol::pb::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest,

@@ -12,7 +12,6 @@ use raft::{Error, Store};
 use tonic::{Request, Response, Status};
 
 use super::Context;
-use crate::auth::LoginError;
 use crate::metrics::grpc::Method;
 use crate::protocol::error::{Refusal, status};
 use crate::protocol::limits::check_name;
@@ -28,6 +27,7 @@ use crate::protocol::pb::etcdserverpb::{
     AuthUserGrantRoleRequest, AuthUserGrantRoleResponse, AuthUserListRequest, AuthUserListResponse,
     AuthUserRevokeRoleRequest, AuthUserRevokeRoleResponse, AuthenticateRequest, AuthenticateResponse,
 };
+use crate::protocol::translate::permission_of;
 
 #[derive(Debug, Clone)]
 pub(crate) struct AuthApi(pub(super) Arc<Context>);
@@ -66,30 +66,9 @@ impl AuthApi {
     }
 }
 
-impl From<LoginError> for Status {
-    fn from(error: LoginError) -> Status {
-        match error {
-            LoginError::Refused(refusal) => refusal.into(),
-            LoginError::Store(error) => status(&error),
-        }
-    }
-}
-
 /// Applies a change, and returns the revision for the response header.
 async fn change(store: &Store, change: AuthChange) -> Result<i64, Status> {
     store.auth_change(change).await.map(|at| at.revision).map_err(|error| status(&error))
-}
-
-/// Converts a protobuf permission; `None` if its type is unknown. (etcd accepts unknown types, which permit
-/// nothing.)
-pub(crate) fn permission_of(permission: authpb::Permission) -> Option<Permission> {
-    let authpb::Permission { perm_type, key, range_end } = permission;
-    let access = match Type::try_from(perm_type).ok()? {
-        Type::Read => Access::Read,
-        Type::Write => Access::Write,
-        Type::Readwrite => Access::ReadWrite,
-    };
-    Some(Permission { access, key, range_end })
 }
 
 pub(super) fn permission(permission: Permission) -> authpb::Permission {

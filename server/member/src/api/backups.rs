@@ -9,8 +9,8 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::Context;
 use super::call::{Call, Endings};
-use crate::api::checkpoints::{SERVES_RANGES, VERIFIES, WANTED_SET};
 use crate::metrics::grpc::Method;
+use crate::protocol::checkpoints::{SERVES_RANGES, VERIFIES, WANTED_SET};
 use crate::protocol::pb::keelsonpb as pb;
 
 #[derive(Debug, Clone)]

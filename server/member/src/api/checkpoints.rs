@@ -7,7 +7,7 @@
 //! files open instead. A client can request a file with its compacted values zeroed; see [`ZEROED`].
 //!
 //! With several replica sets, a member has only some of the keys. It then serves only a client that names its
-//! set in the metadata [`WANTED_SET`]. Other requests are rejected, and the error's metadata [`SETS`] lists
+//! set in the metadata `WANTED_SET`. Other requests are rejected, and the error's metadata [`SETS`] lists
 //! the sets that a backup needs.
 
 use std::collections::BTreeMap;
@@ -21,36 +21,17 @@ use engine::disk::ShadowDisk;
 use engine::{CheckpointFile, HeldCheckpoint, LiveValues, Place, Zeros};
 use raft::Store;
 use raft::sets::{FIRST_SET, SetId, SetStatus};
-use sorted::VecMap;
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 use tonic::{Status, Streaming};
 
 use crate::api::stalled::{PAUSE_MAX, send_unless_stalled};
 use crate::data_dir::{CHECKPOINT, remove_checkpoint};
+use crate::protocol::checkpoints::{IS_CONFIRMED, IS_INTACT, NeededSets, SETS, ZEROED};
 use crate::protocol::error::{Refusal, status};
 use crate::protocol::pb::etcdserverpb::ResponseHeader;
 use crate::protocol::pb::keelsonpb as pb;
 use crate::util::clock;
 
-/// The request metadata key that gives the number of the replica set to checkpoint.
-pub(crate) const WANTED_SET: &str = "keelson-replica-set";
-/// The metadata key under which a rejection lists the [`NeededSets`], as JSON.
-pub(crate) const SETS: &str = "keelson-replica-sets";
-/// The response metadata key that announces support for partial file reads, which are requested as
-/// `NAME/OFFSET/LENGTH`.
-pub(crate) const SERVES_RANGES: &str = "keelson-checkpoint-ranges";
-/// The response metadata key that announces support for the pseudo-files [`IS_CONFIRMED`] and [`IS_INTACT`].
-/// Each is one byte, 0 or 1.
-pub(crate) const VERIFIES: &str = "keelson-checkpoint-verifies";
-/// The name of the pseudo-file that reports whether a quorum confirmed that the checkpoint has every
-/// acknowledged write.
-pub(crate) const IS_CONFIRMED: &str = "/confirmed";
-/// The suffix that a client appends to a file's name to query whether the file passes the store's own
-/// checksums.
-pub(crate) const IS_INTACT: &str = "/intact";
-/// The suffix that a client appends to a file's name to get it with its compacted values zeroed. Its length and
-/// checksum stay the same. A member supports that if its first response has `serials`.
-pub(crate) const ZEROED: &str = "/zeroed";
 /// How long a checkpoint request waits for the previous checkpoint to be removed, which happens after that
 /// one's client has left.
 const TURN_WAIT: Duration = Duration::from_secs(30);
@@ -58,10 +39,6 @@ const TURN_WAIT: Duration = Duration::from_secs(30);
 const PART_BYTES: u64 = 256 * 1024;
 /// Maximum number of responses queued for the client.
 const WAITING_MAX: usize = 4;
-
-/// The replica sets that a backup must cover, with their member IDs: the first set, and every other set that
-/// has keys or key history.
-pub(crate) type NeededSets = VecMap<SetId, Vec<u64>>;
 
 type Answer = Result<pb::CheckpointResponse, Status>;
 

@@ -7,7 +7,7 @@ use raft::request::{Member, MemberChange};
 use sorted::DynSort as _;
 use tonic::{Request, Response, Status};
 
-use super::{Context, translate};
+use super::Context;
 use crate::config::{Url, ids};
 use crate::metrics::grpc::Method;
 use crate::protocol::error::{Refusal, status};
@@ -16,6 +16,7 @@ use crate::protocol::pb::etcdserverpb::{
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
     MemberUpdateRequest, MemberUpdateResponse,
 };
+use crate::protocol::translate;
 
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterApi(pub(super) Arc<Context>);

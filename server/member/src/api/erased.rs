@@ -12,8 +12,9 @@ use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder
 use tonic::{Request, Response, Status};
 use tower::service_fn;
 
+use super::Context;
 use super::unary::{Answered, Received};
-use super::{Context, codec};
+use crate::protocol::codec;
 
 /// A type-erased response message: a closure that encodes the message.
 type AnyMessage = Box<dyn FnOnce(&mut EncodeBuf<'_>) + Send>;

@@ -14,12 +14,13 @@
 
 use std::collections::VecDeque;
 
-use engine::Revision;
 use parking_lot::Mutex;
 use prost::Message as _;
-use raft::{HistoryRead, PastChange, Store};
+use raft::{HistoryRead, Store};
 
-use super::{Readers, translate};
+use super::Readers;
+use crate::protocol::stored::Hasher;
+use crate::protocol::translate;
 
 /// Number of cached hashes, as in etcd.
 const REMEMBERED_MAX: usize = 10;
@@ -35,7 +36,7 @@ pub(super) struct HashOfRevision {
 
 /// A cache of the most recently requested hashes, newest last.
 #[derive(Debug, Default)]
-pub struct AskedHashes(Mutex<VecDeque<HashOfRevision>>);
+pub(crate) struct AskedHashes(Mutex<VecDeque<HashOfRevision>>);
 
 impl AskedHashes {
     /// Caches a hash, and evicts the oldest if the cache is full.
@@ -55,9 +56,6 @@ impl AskedHashes {
         if revision == compacted { known.iter().rev().find(before).copied() } else { None }
     }
 }
-
-/// The name of the bbolt bucket in which etcd stores key versions.
-const BUCKET: &[u8] = b"key";
 
 /// Hashes all changes in `history`. Returns the hash and the exhausted reader.
 ///
@@ -95,50 +93,6 @@ pub(super) async fn hash_all(store: &Store, readers: &Readers) -> raft::Result<(
         crc = crc32c::crc32c_append(crc, &translate::member(member).encode_to_vec());
     }
     Ok((crc, history.newest()))
-}
-
-/// Appends the key under which etcd stores a change: its revision, and a marker if it is a deletion.
-pub(super) fn put_stored_key(revision: Revision, deleted: bool, buffer: &mut Vec<u8>) {
-    buffer.extend_from_slice(&revision.main.to_be_bytes());
-    buffer.push(b'_');
-    buffer.extend_from_slice(&i64::from(revision.sub).to_be_bytes());
-    if deleted {
-        buffer.push(b't');
-    }
-}
-
-/// Computes HashKV incrementally, one change at a time.
-pub(crate) struct Hasher {
-    /// The checksum of the changes added so far.
-    pub(crate) crc: u32,
-    compacted: i64,
-    /// Whether any key exists at the hashed revision. If none does, etcd skips nothing below the compaction
-    /// revision: it treats an empty set of revisions to keep as no filter.
-    live_keys: bool,
-    buffer: Vec<u8>,
-}
-
-impl Hasher {
-    pub(crate) fn new(compacted: i64, live_keys: bool) -> Hasher {
-        Hasher { crc: crc32c::crc32c(BUCKET), compacted, live_keys, buffer: Vec::new() }
-    }
-
-    /// Adds the next change. Changes must come oldest first.
-    pub(crate) fn add(&mut self, change: PastChange) {
-        let PastChange { revision, pair, deleted, newest } = change;
-        let visible = newest && !deleted;
-        let given_up = revision.main <= self.compacted && self.live_keys && !visible;
-        // Older versions of etcd remove such a tombstone, newer ones keep it; neither hashes it.
-        let at_compaction = revision.main == self.compacted && deleted;
-        if given_up || at_compaction {
-            return;
-        }
-        let buffer = &mut self.buffer;
-        buffer.clear();
-        put_stored_key(revision, deleted, buffer);
-        translate::pair(pair).encode_raw(buffer);
-        self.crc = crc32c::crc32c_append(self.crc, buffer);
-    }
 }
 
 #[cfg(test)]

@@ -8,14 +8,16 @@ use raft::Store;
 use raft::request::{Txn, TxnOp};
 use tonic::Status;
 
+use super::Context;
 use super::unary::{Unary, encoded};
-use super::{Context, NestedTxn, translate};
 use crate::metrics::grpc::Method;
 use crate::protocol::error::{Refusal, status};
 use crate::protocol::limits::Exceeded;
+use crate::protocol::nested::NestedTxn;
 use crate::protocol::pb::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, TxnResponse,
 };
+use crate::protocol::translate;
 
 /// Overhead in bytes of etcd's raft entry beyond the request and its length prefix: a ten-byte ID, three tags
 /// and a length.

@@ -1,8 +1,6 @@
 //! The gRPC services. They convert protobuf requests to typed store requests, and the results back. etcd's
 //! semantics are implemented in the store.
 //!
-//! * [`codec`]: message encoding; `nested`: decodes nested transactions; `translate`: converts between
-//!   protobuf and the store's types.
 //! * `call`: the metrics, metadata checks and response header of every call; `deadline`: enforces
 //!   `grpc-timeout`.
 //! * `routes`: the handler of each method. `unary`: the fast path for KV; `erased`: the other unary methods,
@@ -43,7 +41,6 @@ mod hash;
 mod kv;
 mod lease;
 mod maintenance;
-mod nested;
 mod policies;
 pub(crate) mod position;
 mod range;
@@ -58,7 +55,6 @@ mod snapshot;
 mod space;
 mod spools;
 mod stalled;
-mod translate;
 mod unary;
 mod versions;
 mod watch;
@@ -69,35 +65,29 @@ use raft::Store;
 
 use crate::auth::Logins;
 use crate::metrics::Metrics;
-pub use crate::protocol::codec;
 use crate::util::flag::Flag;
 use checkpoints::Checkpoints;
 
-pub(crate) use auth::permission_of;
 pub(crate) use far_revisions::FarRevisions;
-pub use hash::AskedHashes;
-pub(crate) use hash::Hasher;
-pub(crate) use nested::NestedTxn;
+pub(crate) use hash::AskedHashes;
 pub(crate) use read_ahead::Workers;
 pub(crate) use readers::Readers;
-pub(crate) use snapshot::{POLICIES_KEY, StoredLease};
 pub(crate) use spools::Spools;
-pub(crate) use translate::{delete_range, pair, put, txn};
 
 /// Number of bytes by which a gRPC message may exceed `--max-request-bytes`.
 const MESSAGE_OVERHEAD: usize = 512 * 1024;
 
 /// State shared by the services of one shard.
 #[derive(Debug)]
-pub struct Context {
+pub(crate) struct Context {
     /// The shard's unrestricted store handle, for requests that need no permission or are already authorized.
-    pub store: Store,
+    pub(crate) store: Store,
     /// The store handle for a client without credentials.
-    pub public: Store,
+    pub(crate) public: Store,
     /// Authenticates callers.
-    pub logins: Arc<Logins>,
+    pub(crate) logins: Arc<Logins>,
     /// The member's metrics.
-    pub metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<Metrics>,
     /// Creates checkpoints of the member's files for backups.
     pub(crate) checkpoints: Checkpoints,
     /// Runs long reads on a dedicated thread.
@@ -107,30 +97,30 @@ pub struct Context {
     /// The workers that decompress the next chunks of lists and snapshots.
     pub(crate) workers: Workers,
     /// Hashes recently returned to clients.
-    pub hashes: Arc<AskedHashes>,
+    pub(crate) hashes: Arc<AskedHashes>,
     pub(crate) far_revisions: Arc<FarRevisions>,
     /// Configured size limits.
-    pub limits: Limits,
+    pub(crate) limits: Limits,
     /// Set once the server is shutting down.
-    pub stopping: Flag,
+    pub(crate) stopping: Flag,
     /// Set while there has been no leader for so long that streams that require one must end.
-    pub leaderless: Flag,
+    pub(crate) leaderless: Flag,
     /// Set while the member sheds its clients.
     pub(crate) shedding: Flag,
 }
 
 /// Configured limits on request and database size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub(crate) struct Limits {
     /// Largest request, bytes.
-    pub max_request_bytes: usize,
+    pub(crate) max_request_bytes: usize,
     /// The database quota in bytes, as reported to clients.
-    pub quota_bytes: i64,
+    pub(crate) quota_bytes: i64,
 }
 
 /// The gRPC services of one shard. Cloned for each call.
 #[derive(Debug, Clone)]
-pub struct Services {
+pub(crate) struct Services {
     context: Arc<Context>,
     largest: usize,
 }
@@ -138,7 +128,7 @@ pub struct Services {
 impl Services {
     /// Creates the services of a shard.
     #[must_use]
-    pub fn new(context: Context) -> Self {
+    pub(crate) fn new(context: Context) -> Self {
         let largest = context.limits.max_request_bytes.saturating_add(MESSAGE_OVERHEAD);
         Services { context: Arc::new(context), largest }
     }

@@ -22,10 +22,11 @@ use super::call::Call;
 use super::read_ahead::ReadAhead;
 use super::rows::{self, Begun, Failure, Form, Piece, Rest};
 use super::unary::{AdmittedRequest, Answered, Received, Reply, Until, Whole};
-use super::{Context, framing, translate};
+use super::{Context, framing};
 use crate::metrics::grpc::Method;
 use crate::protocol::error::{Refusal, status};
 use crate::protocol::pb::etcdserverpb::RangeRequest;
+use crate::protocol::translate;
 
 /// Maximum number of rows in the first message of a RangeStream response.
 const FIRST_CHUNK_ROWS: usize = 10;

@@ -26,9 +26,10 @@ use super::sets::SetsApi;
 use super::space::SpaceApi;
 use super::unary::{self, Answered, Received};
 use super::versions::VersionsApi;
-use super::{NestedTxn, Services, erased, range, watch};
+use super::{Services, erased, range, watch};
 use crate::metrics::grpc::Method;
 use crate::protocol::codec::{CountingCodec, grpc};
+use crate::protocol::nested::NestedTxn;
 use crate::protocol::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
 
 impl Services {

@@ -7,12 +7,13 @@ use raft::request::{At, Member};
 use raft::sets::{MoveStatus, SetStatus, SetsStatus};
 use tonic::{Request, Response, Status};
 
+use super::Context;
 use super::cluster::new_member;
-use super::{Context, translate};
 use crate::metrics::grpc::Method;
 use crate::protocol::STANDBY_KEY;
 use crate::protocol::error::status;
 use crate::protocol::pb::keelsonpb as pb;
+use crate::protocol::translate;
 
 #[derive(Debug, Clone)]
 pub(crate) struct SetsApi(pub(super) Arc<Context>);

@@ -23,11 +23,12 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Status, Streaming};
 use tower::BoxError;
 
+use super::Context;
 use super::accounted::Accounted;
 use super::call::{self, Call};
 use super::framing::{self, PREFIX_BYTES};
-use super::{Context, codec};
 use crate::metrics::grpc::Method;
+use crate::protocol::codec;
 use crate::protocol::codec::CountingCodec;
 use crate::protocol::error::Refusal;
 

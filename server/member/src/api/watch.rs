@@ -24,9 +24,9 @@ use tonic::codec::{Codec as _, CompressionEncoding};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status, Streaming};
 
+use super::Context;
 use super::call::{self, Call, Endings};
 use super::framing::{self, PREFIX_BYTES};
-use super::{Context, translate};
 use crate::auth::Credentials;
 use crate::metrics::grpc::Method;
 use crate::protocol::codec::CountingCodec;
@@ -36,6 +36,7 @@ use crate::protocol::pb::etcdserverpb::watch_request::RequestUnion;
 use crate::protocol::pb::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::protocol::pb::mvccpb;
 use crate::protocol::traffic::wire_bytes;
+use crate::protocol::translate;
 
 /// The protobuf field number of `WatchResponse.events`, the last field of that message.
 const EVENTS: u32 = 11;

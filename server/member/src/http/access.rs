@@ -15,16 +15,8 @@ use axum::response::{IntoResponse as _, Response};
 
 use super::error;
 use crate::config::{Allowed, Url};
+use crate::settings::Access;
 use crate::tls::Session;
-
-/// The allow-lists for hosts and origins.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Access {
-    /// Names that requests may be addressed to.
-    pub hosts: Allowed,
-    /// Origins of the web pages whose requests are served.
-    pub origins: Allowed,
-}
 
 /// Decides which requests of browsers are served.
 #[derive(Debug)]
@@ -99,7 +91,7 @@ pub(super) async fn control(State(access): State<Arc<Access>>, request: Request,
         tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
         return error(StatusCode::MISDIRECTED_REQUEST, &rebinding(host));
     }
-    let origin = access.allowed_origin(&request);
+    let origin = allowed_origin(&access.origins, &request);
     let mut response = if request.method() == Method::OPTIONS {
         StatusCode::OK.into_response()
     } else {
@@ -114,15 +106,13 @@ pub(super) async fn control(State(access): State<Arc<Access>>, request: Request,
     response
 }
 
-impl Access {
-    /// The value for `Access-Control-Allow-Origin`; `None` if the origin is not allowed.
-    fn allowed_origin(&self, request: &Request) -> Option<HeaderValue> {
-        if self.origins == Allowed::All {
-            return Some(HeaderValue::from_static("*"));
-        }
-        let origin = request.headers().get(header::ORIGIN)?;
-        self.origins.contains(origin.to_str().ok()?).then(|| origin.clone())
+/// The value for `Access-Control-Allow-Origin`; `None` if the origin is not allowed.
+fn allowed_origin(origins: &Allowed, request: &Request) -> Option<HeaderValue> {
+    if *origins == Allowed::All {
+        return Some(HeaderValue::from_static("*"));
     }
+    let origin = request.headers().get(header::ORIGIN)?;
+    origins.contains(origin.to_str().ok()?).then(|| origin.clone())
 }
 
 /// The host name that a request is addressed to; empty if it has none.

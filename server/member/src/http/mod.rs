@@ -14,12 +14,7 @@ mod health;
 mod profiles;
 pub(crate) mod status;
 mod vars;
-pub mod version;
-
-/// Metrics under etcd's names, in the Prometheus text format.
-pub mod metrics {
-    pub use crate::metrics::{Metrics, WireBytes, clients, disk, family, grpc, process, store, wire_bytes};
-}
+mod version;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,31 +29,31 @@ use raft::Store;
 use crate::gateway;
 use crate::metrics::Metrics;
 use crate::protocol::members;
-pub use access::Access;
+use crate::settings::Access;
 pub(crate) use access::Browsers;
 
 /// The state that the HTTP handlers read.
 #[derive(Debug, Clone)]
-pub struct View {
+pub(crate) struct View {
     /// The shard's handle of the store.
-    pub store: Store,
+    pub(crate) store: Store,
     /// The member's metrics.
-    pub metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<Metrics>,
     /// How long a health check may wait for the store.
-    pub request_timeout: Duration,
+    pub(crate) request_timeout: Duration,
 }
 
 /// The optional endpoints of a client port.
 #[derive(Debug, Clone, Copy)]
-pub struct Pages {
+pub(crate) struct Pages {
     /// Whether the JSON gateway is served.
-    pub has_gateway: bool,
+    pub(crate) has_gateway: bool,
     /// Whether CPU profiles are served at `/debug/pprof/`.
-    pub has_profiles: bool,
+    pub(crate) has_profiles: bool,
 }
 
 /// The routes of a client port, restricted by `access`.
-pub fn client_router(view: View, access: Arc<Access>, pages: Pages) -> Router {
+pub(crate) fn client_router(view: View, access: Arc<Access>, pages: Pages) -> Router {
     let variables = any(vars::answer).with_state(view.clone());
     let versions = any(version::answer).with_state(view.clone());
     let mut router = router(view).route("/version", versions).route("/debug/vars", variables);
@@ -87,7 +82,7 @@ async fn to_gateway(request: axum::extract::Request) -> Response {
 }
 
 /// The routes of a metrics-only port.
-pub fn metrics_router(view: View) -> Router {
+pub(crate) fn metrics_router(view: View) -> Router {
     router(view)
 }
 
@@ -100,7 +95,7 @@ pub(crate) fn without_store(path: &str) -> Response {
 }
 
 /// The paths of a peer port.
-pub fn peer_router(view: View) -> Router {
+pub(crate) fn peer_router(view: View) -> Router {
     Router::new()
         .route("/version", any(version::answer))
         .route("/members", any(member_list))

@@ -6,7 +6,7 @@ use axum::response::{IntoResponse as _, Response};
 use serde_json::Value;
 
 use super::View;
-pub use crate::protocol::version::{CLUSTER, CLUSTER_SHORT, ETCD, STORAGE};
+use crate::protocol::version::{CLUSTER, ETCD, STORAGE};
 
 pub(super) async fn answer(State(view): State<View>, method: Method) -> Response {
     if let Some(refused) = super::refuse_method(&method) {

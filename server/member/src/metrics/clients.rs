@@ -24,7 +24,7 @@ struct Version {
 
 /// Counts requests by the version of the client.
 #[derive(Debug)]
-pub struct ClientMetrics {
+pub(crate) struct ClientMetrics {
     counters: IntCounterVec,
     versions: RwLock<Vec<Version>>,
 }
@@ -41,7 +41,7 @@ impl ClientMetrics {
     }
 
     /// Counts a call from a client of `version`.
-    pub fn count(&self, is_unary: bool, version: &str) {
+    pub(crate) fn count(&self, is_unary: bool, version: &str) {
         let version = if version.len() > VERSION_BYTES_MAX { OTHER } else { version };
         let count = |version: &Version| if is_unary { version.unary.inc() } else { version.stream.inc() };
         if let Some(known) = self.versions.read().iter().find(|known| known.name == version) {

@@ -14,11 +14,11 @@ use super::{counter, gauge, histogram, register};
 
 /// Disk metrics, updated by the log and maintenance threads.
 #[derive(Debug)]
-pub struct DiskMetrics {
+pub(crate) struct DiskMetrics {
     wal_fsync: Histogram,
     backend_commit: Histogram,
     /// Corruptions that the scrub found.
-    pub damages: IntCounter,
+    pub(crate) damages: IntCounter,
     /// Size of the data directory, as last measured.
     pub(crate) directory_bytes: IntGauge,
     pub(crate) diverged_bytes: IntGauge,
@@ -62,18 +62,18 @@ impl DiskMetrics {
     }
 
     /// Records the start time of a log write, or its end with `None`.
-    pub fn set_writing(&self, since: Option<Instant>) {
+    pub(crate) fn set_writing(&self, since: Option<Instant>) {
         *self.writing_since.lock() = since;
     }
 
     /// How long the log write in progress has taken so far; zero if there is none.
     #[must_use]
-    pub fn waits_for(&self) -> Duration {
+    pub(crate) fn waits_for(&self) -> Duration {
         self.writing_since.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Records how long a log frame took to write and sync.
-    pub fn synced(&self, time: Duration) {
+    pub(crate) fn synced(&self, time: Duration) {
         let seconds = time.as_secs_f64();
         self.wal_fsync.observe(seconds);
         self.backend_commit.observe(seconds);
@@ -85,7 +85,7 @@ impl DiskMetrics {
     }
 
     /// Records the duration of a step that flushed a memtable.
-    pub fn flushed(&self, time: Duration) {
+    pub(crate) fn flushed(&self, time: Duration) {
         self.backend_commit.observe(time.as_secs_f64());
     }
 }

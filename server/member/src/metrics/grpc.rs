@@ -136,7 +136,7 @@ methods! {
 impl Method {
     /// The method with the request path `path`.
     #[must_use]
-    pub fn at(path: &str) -> Option<Method> {
+    pub(crate) fn at(path: &str) -> Option<Method> {
         PATHS.iter().find(|(known, _)| *known == path).map(|(_, method)| *method)
     }
 
@@ -158,13 +158,13 @@ impl Method {
 
     /// Whether the method has one request and one response.
     #[must_use]
-    pub fn is_unary(self) -> bool {
+    pub(crate) fn is_unary(self) -> bool {
         METHODS[self as usize].2 == "unary"
     }
 
     /// Whether the method has a single request. Otherwise, requests are counted as they arrive.
     #[must_use]
-    pub fn has_one_request(self) -> bool {
+    pub(crate) fn has_one_request(self) -> bool {
         METHODS[self as usize].2 != "bidi_stream"
     }
 
@@ -203,10 +203,10 @@ struct MethodCounters {
 
 /// Counters of every method.
 #[derive(Debug)]
-pub struct GrpcMetrics {
+pub(crate) struct GrpcMetrics {
     methods: Vec<Arc<MethodCounters>>,
     /// When the last compaction was, in seconds since 1970.
-    pub compaction_last: IntGauge,
+    pub(crate) compaction_last: IntGauge,
 }
 
 impl GrpcMetrics {
@@ -223,7 +223,7 @@ impl GrpcMetrics {
 
     /// Counts the start of a call of `method`.
     #[must_use]
-    pub fn begin(&self, method: Method) -> Handling {
+    pub(crate) fn begin(&self, method: Method) -> Handling {
         let counters = Arc::clone(&self.methods[method as usize]);
         counters.started.inc();
         if counters.has_one_request {
@@ -243,13 +243,13 @@ impl GrpcMetrics {
     /// The counter of messages received by `method`. For streaming requests, where
     /// [`Method::has_one_request`] is false.
     #[must_use]
-    pub fn received(&self, method: Method) -> IntCounter {
+    pub(crate) fn received(&self, method: Method) -> IntCounter {
         self.methods[method as usize].received.clone()
     }
 
     /// The counter of messages sent by `method`. For streaming calls, where [`Method::is_unary`] is false.
     #[must_use]
-    pub fn sent(&self, method: Method) -> IntCounter {
+    pub(crate) fn sent(&self, method: Method) -> IntCounter {
         self.methods[method as usize].sent.clone()
     }
 }
@@ -377,7 +377,7 @@ impl Families {
 
 /// A call in progress; counted as handled when dropped.
 #[derive(Debug)]
-pub struct Handling {
+pub(crate) struct Handling {
     counters: Arc<MethodCounters>,
     /// The code to record on drop. It defaults to `Canceled`, since tonic drops the calls that clients
     /// abandon.
@@ -387,7 +387,7 @@ pub struct Handling {
 
 impl Handling {
     /// Ends the call with `code`.
-    pub fn end(mut self, code: Code) {
+    pub(crate) fn end(mut self, code: Code) {
         self.code = code;
     }
 }
@@ -472,7 +472,7 @@ mod tests {
 
     #[test]
     fn methods_are_named_as_in_the_protocol() {
-        let facts = include_str!("../../testdata/etcd-fields.txt");
+        let facts = include_str!("../../../testdata/etcd-fields.txt");
         // Keelson's own methods are not in etcd's list.
         let etcds = METHODS.iter().filter(|(service, ..)| !service.starts_with("keelsonpb."));
         for (service, name, kind) in etcds {

@@ -24,23 +24,23 @@
 mod admission;
 pub(crate) mod backups;
 mod certificates;
-pub mod clients;
+pub(crate) mod clients;
 mod compression;
-pub mod disk;
+pub(crate) mod disk;
 mod engine;
-pub mod family;
+pub(crate) mod family;
 mod groups;
 pub mod grpc;
 mod logging;
 mod monitor;
 mod peers;
-pub mod process;
+pub(crate) mod process;
 mod ranges;
 mod rebuilds;
 mod sets;
 mod space;
 mod standbys;
-pub mod store;
+pub(crate) mod store;
 mod versions;
 mod writes;
 
@@ -80,33 +80,33 @@ use writes::WriteCollector;
 
 /// The member's metrics and their registry.
 #[derive(Debug)]
-pub struct Metrics {
+pub(crate) struct Metrics {
     registry: Registry,
     detail: MetricsDetail,
     /// gRPC calls by method and status code.
-    pub grpc: GrpcMetrics,
+    pub(crate) grpc: GrpcMetrics,
     /// Requests by client version.
-    pub clients: ClientMetrics,
+    pub(crate) clients: ClientMetrics,
     /// The metrics of log syncs and memtable flushes.
-    pub disk: Arc<DiskMetrics>,
+    pub(crate) disk: Arc<DiskMetrics>,
     /// Successful `/health` checks.
-    pub health_success: IntCounter,
+    pub(crate) health_success: IntCounter,
     /// Failed `/health` checks.
-    pub health_failures: IntCounter,
+    pub(crate) health_failures: IntCounter,
     /// Counts the results of the checks behind `/livez` and `/readyz`, by type, name and status.
-    pub health_checks: IntCounterVec,
+    pub(crate) health_checks: IntCounterVec,
     /// The latest result of each check, 1 or 0, by type and name.
-    pub health_check: IntGaugeVec,
+    pub(crate) health_check: IntGaugeVec,
     /// Number of requests that took too long to apply.
-    pub slow_applies: IntCounter,
+    pub(crate) slow_applies: IntCounter,
     /// The TTLs of granted leases, in seconds.
-    pub lease_ttls: Histogram,
+    pub(crate) lease_ttls: Histogram,
     /// Duration of HashKV calls, seconds.
-    pub hash_kv_times: Histogram,
+    pub(crate) hash_kv_times: Histogram,
     /// Duration of Hash calls, seconds.
-    pub hash_times: Histogram,
+    pub(crate) hash_times: Histogram,
     /// Duration of completed snapshot streams, seconds.
-    pub snapshot_times: Histogram,
+    pub(crate) snapshot_times: Histogram,
     /// When this member was last backed up.
     pub(crate) last_backup: LastBackup,
     /// Scrapes of `/metrics`.
@@ -116,13 +116,7 @@ pub struct Metrics {
 impl Metrics {
     /// Metrics of a member whose store is not yet open.
     #[must_use]
-    pub fn new() -> Arc<Metrics> {
-        Metrics::with(MetricsDetail::Basic)
-    }
-
-    /// Like `new`, with the given level of `detail`.
-    #[must_use]
-    pub fn with(detail: MetricsDetail) -> Arc<Metrics> {
+    pub(crate) fn new(detail: MetricsDetail) -> Arc<Metrics> {
         let registry = Registry::new();
         let scrapes = counters(
             "promhttp_metric_handler_requests_total",
@@ -217,7 +211,7 @@ impl Metrics {
     }
 
     /// Registers the collectors that read `store`.
-    pub fn add_store(&self, store: raft::Store, facts: Facts) {
+    pub(crate) fn add_store(&self, store: raft::Store, facts: Facts) {
         let id = gauges(
             "etcd_server_id",
             "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.",
@@ -272,7 +266,7 @@ impl Metrics {
 
     /// All metrics in the Prometheus text format.
     #[must_use]
-    pub fn text(&self) -> Vec<u8> {
+    pub(crate) fn text(&self) -> Vec<u8> {
         let mut text = Vec::with_capacity(128 * 1024);
         let encoded = TextEncoder::new().encode(&self.registry.gather(), &mut text);
         encoded.expect("families are made here and well-formed; memory takes what is written");

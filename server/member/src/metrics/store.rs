@@ -96,11 +96,11 @@ const PEERS: (&str, MetricType, &str) = ("etcd_network_known_peers", G, "The cur
 
 /// Configuration values that are exported as metrics, and that the store does not report.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts {
+pub(crate) struct Facts {
     /// The database quota in bytes; 0 or less means no quota.
-    pub quota_bytes: i64,
+    pub(crate) quota_bytes: i64,
     /// The configured feature gates.
-    pub feature_gates: FeatureGates,
+    pub(crate) feature_gates: FeatureGates,
 }
 
 /// Collects the store's general metrics on every scrape.

@@ -18,9 +18,9 @@ use crate::config::ListenUrl;
 use crate::data_dir::{self, permissions::restrict_for_server};
 use crate::errors::ServeError;
 use crate::peers;
+use crate::recover;
 use crate::runtime::thread;
 use crate::settings::Settings;
-use crate::tools::recover;
 use crate::util::clock;
 use crate::util::flag::{Flag, FlagPole};
 

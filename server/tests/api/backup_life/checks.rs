@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use engine::KeyRange;
 use engine::disk::DirDisk;
-use server::backup::{At, BackupError, Catalogue, restore};
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_tools::backup::{At, BackupError, Catalogue, restore};
 
 use super::cluster::{SPARE_SEGMENTS, eventually};
 use super::model::{Keys, Moment, Taken};

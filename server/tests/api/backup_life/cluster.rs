@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use server::client::{Client, ClientError, ClientOptions};
-use server::pb::etcdserverpb as pb;
-use server::serve::{Server, Settings};
+use server_base::client::{Client, ClientError, ClientOptions};
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::settings::Settings;
+use server_member::serve::Server;
 use tokio::sync::oneshot;
 
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;

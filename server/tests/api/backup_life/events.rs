@@ -7,13 +7,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use server::backup::{
+use server_base::client::ClientOptions;
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb::request_op::Request;
+use server_tools::backup::{
     At, Backup, BackupError, Catalogue, DataDirs, OfflineMode, Progress, Recipients, SaveOptions, restore,
     save_cluster,
 };
-use server::client::ClientOptions;
-use server::pb::etcdserverpb as pb;
-use server::pb::etcdserverpb::request_op::Request;
 
 use super::Life;
 use super::checks::files;
@@ -143,7 +143,7 @@ impl Life {
         println!("compact at {revision}");
         self.model.compacted = revision;
         let n = self.any_member();
-        let compact = async |client: server::client::Client| match client
+        let compact = async |client: server_base::client::Client| match client
             .kv()
             .compact(pb::CompactionRequest { revision, physical: false })
             .await

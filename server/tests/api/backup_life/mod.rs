@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use age::secrecy::ExposeSecret as _;
-use server::backup::{Catalogue, Identities};
+use server_tools::backup::{Catalogue, Identities};
 
 use cluster::Cluster;
 use model::Model;

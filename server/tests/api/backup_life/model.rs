@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use server::backup::Backup;
+use server_tools::backup::Backup;
 
 /// The value and the revision of each key.
 pub(super) type Keys = BTreeMap<Bytes, (Bytes, i64)>;

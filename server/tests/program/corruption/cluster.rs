@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::disk::{DirDisk, Disk};
-use server::pb::etcdserverpb::{DefragmentRequest, RangeRequest};
+use server_base::protocol::pb::etcdserverpb::{DefragmentRequest, RangeRequest};
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;

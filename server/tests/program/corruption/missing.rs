@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use server::pb::etcdserverpb::{DefragmentRequest, SnapshotRequest};
+use server_base::protocol::pb::etcdserverpb::{DefragmentRequest, SnapshotRequest};
 
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::hosts::Hosts;

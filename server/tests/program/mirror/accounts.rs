@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use server::client::{Client, ClientOptions, PemPaths};
-use server::pb::authpb::Permission;
-use server::pb::etcdserverpb as pb;
+use server_base::client::{Client, ClientOptions, PemPaths};
+use server_base::protocol::pb::authpb::Permission;
+use server_base::protocol::pb::etcdserverpb as pb;
 
 use super::{Mirror, connect};
 use crate::common::authority::Authority;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
 
 use super::{DEADLINE, Mirror, connect, content};
 use crate::common::hosts::Hosts;

@@ -4,8 +4,8 @@
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
-use server::client::{Client, ClientOptions};
-use server::pb::etcdserverpb as pb;
+use server_base::client::{Client, ClientOptions};
+use server_base::protocol::pb::etcdserverpb as pb;
 
 use super::{Mirror, connect, content, grant, until};
 use crate::common::authority::Authority;

@@ -1,6 +1,6 @@
 //! Follows the advice of a member that cannot repair itself.
 
-use server::pb::etcdserverpb::{DefragmentRequest, MemberRemoveRequest, StatusRequest};
+use server_base::protocol::pb::etcdserverpb::{DefragmentRequest, MemberRemoveRequest, StatusRequest};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::SHARED_FLAGS;

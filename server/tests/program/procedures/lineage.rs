@@ -77,8 +77,10 @@ async fn a_deletion_from_before_two_recoveries_is_found() {
         let mut hosts = Hosts::new(SHARED_FLAGS);
         hosts.start(0, 1, flags);
         let revision = hosts.put(0, "shop/a", "1").await;
-        let delete =
-            server::pb::etcdserverpb::DeleteRangeRequest { key: "shop/a".into(), ..Default::default() };
+        let delete = server_base::protocol::pb::etcdserverpb::DeleteRangeRequest {
+            key: "shop/a".into(),
+            ..Default::default()
+        };
         let mut kv = KvClient::new(hosts.connect(0).await);
         kv.delete_range(delete).await.unwrap();
         for _ in 0..2 {

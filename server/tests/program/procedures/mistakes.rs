@@ -1,6 +1,6 @@
 //! Recoveries that are rehearsed, repeated, undone or done twice, and the backups of their histories.
 
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
 
 use super::SHARED_FLAGS;
 use super::recover::{GROUPS, number_after, resume_watch, run, run_at};
@@ -167,7 +167,7 @@ async fn an_undo_needs_force_after_any_change_but_not_after_a_mere_start() {
             .unwrap();
     };
     let add_user = async |hosts: &Hosts, name: &str| {
-        let options = Some(server::pb::authpb::UserAddOptions { no_password: true });
+        let options = Some(server_base::protocol::pb::authpb::UserAddOptions { no_password: true });
         let user = pb::AuthUserAddRequest { name: name.into(), options, ..Default::default() };
         AuthClient::new(hosts.connect(0).await).user_add(user).await.unwrap();
     };

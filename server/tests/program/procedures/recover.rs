@@ -1,6 +1,6 @@
 //! `keelson recover` on the survivor of a lost quorum.
 
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
 
 use super::SHARED_FLAGS;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;

@@ -1,6 +1,6 @@
 //! What clients and backup jobs find after a restore, an import or a salvage without flags.
 
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
 
 use super::SHARED_FLAGS;
 use super::recover::{GROUPS, resume_watch, run};

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
 use tonic::Code;
 
 use super::SHARED_FLAGS;

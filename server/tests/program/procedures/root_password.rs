@@ -1,6 +1,6 @@
 //! Resets a lost root password as docs/operate/security.md describes.
 
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
 use tonic::Code;
 
 use super::SHARED_FLAGS;

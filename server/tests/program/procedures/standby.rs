@@ -1,6 +1,6 @@
 //! A standby from its addition to the loss of the site.
 
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
 
 use super::recover::run;
 use super::{FORCE, SHARED_FLAGS};
@@ -57,7 +57,7 @@ async fn it_has_the_keys_users_and_leases_from_its_absence_after_the_site_is_los
         until_replicated(&hosts, "lock").await;
 
         hosts.kill(1);
-        let options = Some(server::pb::authpb::UserAddOptions { no_password: true });
+        let options = Some(server_base::protocol::pb::authpb::UserAddOptions { no_password: true });
         let user = pb::AuthUserAddRequest { name: "ada".into(), options, ..Default::default() };
         AuthClient::new(hosts.connect(0).await).user_add(user).await.unwrap();
         hosts.put(0, "later", "yes").await;

@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use server::pb::etcdserverpb::MemberListRequest;
-use server::pb::keelsonpb::{NewMember, PolicySetRequest, SetMemberAddRequest};
+use server_base::protocol::pb::etcdserverpb::MemberListRequest;
+use server_base::protocol::pb::keelsonpb::{NewMember, PolicySetRequest, SetMemberAddRequest};
 
 use super::{check_page, code, header, row};
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
@@ -94,7 +94,7 @@ async fn scrape_all(address: SocketAddr) -> String {
     soon(cluster.member_list(MemberListRequest::default())).await.expect("the member list");
     page(address, "GET", "/livez").await;
     let mut declared = BTreeSet::new();
-    collect_declared(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/metrics"), &mut declared);
+    collect_declared(&Path::new(env!("CARGO_MANIFEST_DIR")).join("member/src/metrics"), &mut declared);
     assert!(!declared.is_empty(), "no metrics found in the source");
     let deadline = Instant::now() + Duration::from_secs(20);
     let mut policies = PoliciesClient::new(Connection::new(address).await);

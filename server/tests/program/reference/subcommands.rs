@@ -1,6 +1,6 @@
 //! Generates subcommands.md from the `--help` of each subcommand.
 
-use server::config::COMMANDS;
+use server_base::config::COMMANDS;
 
 use super::{check_page, header, help, row};
 

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use server::pb::etcdserverpb as pb;
-use server::pb::mvccpb::KeyValue;
+use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::protocol::pb::mvccpb::KeyValue;
 use tonic::{Code, Request};
 
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;

@@ -28,7 +28,7 @@ use super::names::{
 };
 use super::storage::{Decrypt, Storage, Upload, corrupt};
 use super::{BackupError, Result};
-pub use histories::Standing;
+pub(crate) use histories::Standing;
 pub(super) use lineage::Relative;
 
 /// The backups in one location.
@@ -98,7 +98,7 @@ impl Catalogue {
 
     /// Warnings about the paths that [`Catalogue::open`] could not restrict to their owner.
     #[must_use]
-    pub fn permission_warnings(&self) -> &[PermissionWarning] {
+    pub(crate) fn permission_warnings(&self) -> &[PermissionWarning] {
         &self.permission_warnings
     }
 
@@ -114,7 +114,7 @@ impl Catalogue {
     }
 
     /// The error of each entry that is corrupt or cannot be read. The other backups can be used.
-    pub fn unreadable(&self) -> impl Iterator<Item = BackupError> {
+    pub(crate) fn unreadable(&self) -> impl Iterator<Item = BackupError> {
         self.unreadable.iter().map(|(name, error)| self.unread(name, error))
     }
 
@@ -179,20 +179,9 @@ impl Catalogue {
         Ok(())
     }
 
-    /// Keeps the `keep` backups with the newest data, and removes the others and the files that only they
-    /// use. Returns the number of backups removed. [Stale](Standing::is_stale) backups, and those of a
-    /// history from which the current one does not descend, are removed first.
-    /// Unless `keep` is 0, the last backup and the [protected](Catalogue::protected) ones are kept as well.
-    ///
-    /// # Errors
-    /// [`BackupError::Folder`].
-    pub fn thin(&mut self, keep: usize) -> Result<usize> {
-        self.thin_before(keep, None)
-    }
-
     /// The backups that [`Catalogue::prune_before`] would remove after one more backup that is not stale.
     #[must_use]
-    pub fn expiring(&self, keep: usize, since_ms: Option<u64>) -> Vec<&Backup> {
+    pub(crate) fn expiring(&self, keep: usize, since_ms: Option<u64>) -> Vec<&Backup> {
         let (excess, protected) = (self.excess(keep.saturating_sub(1), since_ms), self.protected());
         excess.into_iter().map(|at| &self.backups[at]).filter(|it| !protected.contains(it)).collect()
     }
@@ -209,8 +198,15 @@ impl Catalogue {
         ranks.iter().map(|(_, at)| *at).filter(is_old).collect()
     }
 
-    /// As [`Catalogue::thin`], but also keeps all backups made at or after `since_ms`, stale or not.
-    pub(super) fn thin_before(&mut self, keep: usize, since_ms: Option<u64>) -> Result<usize> {
+    /// Keeps the `keep` backups with the newest data, and removes the others and the files that only they
+    /// use. Returns the number of backups removed. [Stale](Standing::is_stale) backups, and those of a
+    /// history from which the current one does not descend, are removed first.
+    /// Unless `keep` is 0, the last backup and the [protected](Catalogue::protected) ones are kept as well.
+    /// So are all backups made at or after `since_ms`, stale or not.
+    ///
+    /// # Errors
+    /// [`BackupError::Folder`].
+    pub(super) fn thin(&mut self, keep: usize, since_ms: Option<u64>) -> Result<usize> {
         let (mut excess, protected) = (self.excess(keep, since_ms), self.protected());
         excess.retain(|at| {
             keep == 0 || at + 1 < self.backups.len() && !protected.contains(&&self.backups[*at])
@@ -249,8 +245,8 @@ impl Catalogue {
     ///
     /// # Errors
     /// [`BackupError::Folder`].
-    pub fn prune_before(&mut self, keep: usize, since_ms: Option<u64>) -> Result<usize> {
-        let gone = self.thin_before(keep, since_ms)?;
+    pub(crate) fn prune_before(&mut self, keep: usize, since_ms: Option<u64>) -> Result<usize> {
+        let gone = self.thin(keep, since_ms)?;
         self.remove_unknown(is_removable)?;
         Ok(gone)
     }
@@ -317,7 +313,7 @@ impl io::Write for Part {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::backup::entry::empty;
+    use crate::backup::entry::empty;
 
     #[test]
     fn pruning_removes_the_entry_that_was_read() {

@@ -23,7 +23,7 @@ use super::sharing::{Lists, Named, share_encrypted, share_plain};
 use super::source::{Source, close, invalid};
 use super::staging::Staging;
 use super::{BackupError, Result, SaveOptions, clean, remote};
-use crate::api::checkpoints::ZEROED;
+use crate::protocol::checkpoints::ZEROED;
 
 /// Why a copy has failed.
 pub(super) enum CopyError {

@@ -38,10 +38,10 @@ pub struct Backup {
     /// When the backup started, in Unix milliseconds.
     pub made_ms: u64,
     /// The latest time of any change, by the leader's clock, in Unix milliseconds.
-    pub changed_ms: u64,
+    pub(crate) changed_ms: u64,
     /// The cluster ID. A restore with the same flags changes only its lower half. An encrypted backup records
     /// only the upper half.
-    pub cluster_id: u64,
+    pub(crate) cluster_id: u64,
     /// The newest revision in the backup.
     pub revision: i64,
     /// The oldest revision that can be restored from it.
@@ -154,13 +154,13 @@ impl Backup {
 
     /// The replica sets that the backup has a checkpoint of. Empty if one checkpoint has all keys.
     #[must_use]
-    pub fn sets(&self) -> &[SetId] {
+    pub(crate) fn sets(&self) -> &[SetId] {
         &self.sets
     }
 
     /// Whether reading the backup needs a private key.
     #[must_use]
-    pub fn is_encrypted(&self) -> bool {
+    pub(crate) fn is_encrypted(&self) -> bool {
         self.format == FORMAT_4 && !self.plain
     }
 
@@ -174,7 +174,7 @@ impl Backup {
     /// The mode of a backup that was made from the data directories of stopped members; `None` for a backup
     /// of running members.
     #[must_use]
-    pub fn offline(&self) -> Option<OfflineMode> {
+    pub(crate) fn offline(&self) -> Option<OfflineMode> {
         self.offline
     }
 
@@ -187,26 +187,26 @@ impl Backup {
     /// Whether the backup's data was verified when it was taken. Releases up to 26ac069 verified only the
     /// transfer, except for clean backups.
     #[must_use]
-    pub fn was_verified(&self) -> bool {
+    pub(crate) fn was_verified(&self) -> bool {
         self.verified || self.clean
     }
 
     /// Whether the backup was added only because of
     /// [`SaveOptions::accepts_fresh_start`](super::SaveOptions::accepts_fresh_start).
     #[must_use]
-    pub fn is_fresh_start(&self) -> bool {
+    pub(crate) fn is_fresh_start(&self) -> bool {
         self.fresh_start
     }
 
     /// Whether the operator has [reinstated](super::SaveOptions::reinstates) its history.
     #[must_use]
-    pub fn is_reinstated(&self) -> bool {
+    pub(crate) fn is_reinstated(&self) -> bool {
         self.reinstated
     }
 
     /// The value of `--at` that restores `revision` from this backup.
     #[must_use]
-    pub fn restore_point(&self, revision: i64) -> String {
+    pub(crate) fn restore_point(&self, revision: i64) -> String {
         format!("{revision}@{}", self.time())
     }
 
@@ -285,7 +285,7 @@ impl Backup {
 
     /// The file name of this backup's catalogue entry.
     #[must_use]
-    pub fn entry_name(&self) -> String {
+    pub(crate) fn entry_name(&self) -> String {
         self.renamed.clone().unwrap_or_else(|| self.name())
     }
 

@@ -15,7 +15,7 @@ use raft::request::Member;
 use raft::{Identity, Import, Origin};
 use serde_json::json;
 
-use crate::tools::backup::Catalogue;
+use crate::backup::Catalogue;
 
 /// Entries of one input that are written.
 const ENTRIES_MAX: usize = 8;
@@ -59,7 +59,7 @@ pub(crate) fn check(input: &[u8]) -> bool {
     }
     let catalogue = Catalogue::open_read_only(dir.path()).expect("a bad entry does not hide the others");
     assert_eq!(catalogue.backups().len() + catalogue.unreadable().count(), entries);
-    assert!(catalogue.abandoned() < entries.max(1));
+    assert!(catalogue.standings().last().is_none_or(|(_, it)| !it.is_abandoned || it.is_stale));
     for backup in catalogue.backups() {
         assert!(backup.time().ends_with('Z'), "{} bytes made at {}", backup.bytes(), backup.time());
     }
@@ -95,5 +95,5 @@ fn write_entries(dir: &Path, lines: &[u8], seals: bool) -> usize {
 
 #[test]
 fn mutated_catalogues_are_read_or_reported() {
-    crate::util::mutate::run(600, &seeds(), check);
+    crate::mutate::run(600, &seeds(), check);
 }

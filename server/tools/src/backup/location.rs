@@ -105,7 +105,7 @@ impl Location<'_> {
 
 /// Whether `path` is a backup location rather than a data directory: a URL, or a directory with backup files.
 #[must_use]
-pub fn holds_backups(path: &Path) -> bool {
+pub(crate) fn holds_backups(path: &Path) -> bool {
     if path.to_str().and_then(split_scheme).is_some() {
         return true;
     }

@@ -34,9 +34,9 @@ pub struct Restored {
     /// The revision of the new store, before a bump by its first leader.
     pub revision: i64,
     /// The number of changes that were written.
-    pub changes: u64,
+    pub(crate) changes: u64,
     /// The time of the backup that was restored.
-    pub from: String,
+    pub(crate) from: String,
     /// The value of `--at` that gives the other members of a cluster the same data.
     pub point: String,
 }

@@ -59,7 +59,7 @@ pub struct SaveOptions {
 
 impl SaveOptions {
     /// Sets `keep_since_ms` to `period` before now, by [the clock](Self::wall_clock).
-    pub fn keep_for(&mut self, period: Duration) {
+    pub(crate) fn keep_for(&mut self, period: Duration) {
         let period_ms = period.as_millis().try_into().unwrap_or(u64::MAX);
         self.keep_since_ms = Some(self.now_ms().saturating_sub(period_ms));
     }
@@ -205,7 +205,7 @@ async fn prepare(
         backup.describe(&opened.archive, opened.clocks);
         how.admit(backup, catalogue)?;
         if let Some(keep) = how.thin_to {
-            catalogue.thin_before(keep.get(), how.keep_since_ms)?;
+            catalogue.thin(keep.get(), how.keep_since_ms)?;
         }
     }
     catalogue.tidy()

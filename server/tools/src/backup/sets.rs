@@ -12,8 +12,8 @@ use tonic::Status;
 
 use super::source::Source;
 use super::{BackupError, Result};
-use crate::api::checkpoints::{NeededSets, SETS};
 use crate::client::{Client, ClientError, ClientOptions, Rank, STATUS_TIMEOUT};
+use crate::protocol::checkpoints::{NeededSets, SETS};
 use crate::protocol::pb::etcdserverpb::{ResponseHeader, StatusRequest};
 
 /// Extracts the replica sets that a backup must cover from `error`, if a member refused the checkpoint

@@ -12,8 +12,8 @@ use tonic::{Request, Streaming};
 use super::checkpoints::Unusable;
 use super::meter::Meter;
 use super::{BackupError, Result};
-use crate::api::checkpoints::{IS_CONFIRMED, IS_INTACT, SERVES_RANGES, VERIFIES, WANTED_SET};
 use crate::client::{Client, ClientError};
+use crate::protocol::checkpoints::{IS_CONFIRMED, IS_INTACT, SERVES_RANGES, VERIFIES, WANTED_SET};
 use crate::protocol::pb::keelsonpb as pb;
 
 /// The placeholder file name in an error about corruption on the member.

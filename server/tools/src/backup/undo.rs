@@ -37,7 +37,8 @@ mod view;
 mod write;
 
 pub use options::{Controllers, Options};
-pub use plan::{ApplyError, Phase, Plan};
+pub use plan::Plan;
+pub(crate) use plan::{ApplyError, Phase};
 pub use selection::Selection;
 pub use source::{Point, Source};
 pub use write::{ExpiredKeys, Outcome};

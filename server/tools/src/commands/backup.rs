@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use clap::Parser;
 use serde_json::json;
-use server::backup::{
-    self, Backup, BackupError, Catalogue, DataDirs, Identities, OfflineMode, Recipients, SaveOptions, Saved,
-};
-use server::client::{Client, ClientOptions};
 
 use super::flags::{StoreFlags, parse};
 use super::identity::IdentityFlags;
 use super::progress::{Progress, Unit};
 use super::{Failure, bytes, retention};
+use crate::backup::{
+    self, Backup, BackupError, Catalogue, DataDirs, Identities, OfflineMode, Recipients, SaveOptions, Saved,
+};
+use crate::client::{Client, ClientOptions};
 
 /// The help text after the flags.
 const HOW: &str = "\
@@ -235,11 +235,11 @@ fn reject_private_tmp(location: &Path) -> Result<(), Failure> {
 async fn report_stored(client: &Client) {
     const TIMEOUT: Duration = Duration::from_secs(5);
     let mut reports = client.backup_reports();
-    let report = reports.backup_stored(server::pb::keelsonpb::BackupStoredRequest {});
+    let report = reports.backup_stored(crate::protocol::pb::keelsonpb::BackupStoredRequest {});
     let reason = match tokio::time::timeout(TIMEOUT, report).await {
         // Older releases have no such metric.
         Ok(Err(status)) if status.code() != tonic::Code::Unimplemented => {
-            server::client::ClientError::from(status).to_string()
+            crate::client::ClientError::from(status).to_string()
         }
         Ok(_) => return,
         Err(elapsed) => elapsed.to_string(),

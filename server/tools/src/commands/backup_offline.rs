@@ -1,7 +1,8 @@
 //! Prints the report of `keelson backup --from-data-dir`, which names the data that the backup lacks.
 
 use raft::Recovered;
-use server::space::readable;
+
+use crate::protocol::space::readable;
 
 /// The report of an offline backup, one line for each finding.
 pub(super) fn report(recovered: &Recovered) -> String {

@@ -4,10 +4,10 @@
 use clap::ArgAction;
 use jiff::Timestamp;
 use raft::{Bump, FormatVersion};
-use server::backup::At;
-use server::serve::Settings;
 
 use super::Failure;
+use crate::backup::At;
+use crate::settings::Settings;
 
 /// A `--bump-to-time` may be this far ahead of the clock, for the skew between hosts.
 const AHEAD_MAX_MS: u64 = 5_000;

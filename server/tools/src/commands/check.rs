@@ -12,7 +12,8 @@ use engine::disk::{Disk, ShadowDisk};
 use raft::Identity;
 use raft::sets::SetId;
 use serde_json::json;
-use server::space::{printable, readable};
+
+use crate::protocol::space::{printable, readable};
 
 /// Checks the directory. Returns the report, and whether the directory is intact.
 ///

@@ -8,18 +8,18 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use serde_json::json;
-use server::backup::At;
-use server::backup::undo::{Point, Selection, Source};
-use server::client::Client;
-use server::diff::{Change, Counts};
-use server::pb::mvccpb::KeyValue;
-use server::space::readable;
 
 use super::Failure;
 use super::flags::{StoreFlags, parse};
 use super::identity::IdentityFlags;
 use super::moment::Moment;
 use super::selection::SelectionFlags;
+use crate::backup::At;
+use crate::backup::undo::{Point, Selection, Source};
+use crate::client::Client;
+use crate::diff::{Change, Counts};
+use crate::protocol::pb::mvccpb::KeyValue;
+use crate::protocol::space::readable;
 
 /// List the keys that differ between two points of a running cluster or its backups: + created, ~ changed, -
 /// deleted

@@ -4,14 +4,14 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 
 use clap::Parser;
-use server::client::Client;
-use server::pb::keelsonpb::{SpaceUsageRequest, SpaceUsageResponse, SpaceUsageRow, SpaceUsageTable};
-use server::space::{printable, readable, usage_json};
 
 use super::flags::{StoreFlags, parse};
 use super::space::{ListFlags, NO_SLASH, failure};
 use super::table::table;
 use super::{Failure, bytes, endpoints};
+use crate::client::Client;
+use crate::protocol::pb::keelsonpb::{SpaceUsageRequest, SpaceUsageResponse, SpaceUsageRow, SpaceUsageTable};
+use crate::protocol::space::{printable, readable, usage_json};
 
 /// Show keys, live bytes and history bytes by prefix and by Kubernetes resource and namespace, and the
 /// largest keys

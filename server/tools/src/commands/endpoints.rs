@@ -5,10 +5,10 @@
 
 use std::fmt::Display;
 
-use server::client::{Client, ClientError, ClientOptions};
 use tonic::Status;
 
 use super::output;
+use crate::client::{Client, ClientError, ClientOptions};
 
 /// Runs `attempt` until it succeeds, fails with an error for which `is_retryable` is false, or no usable
 /// endpoint is left. `attempt` also gets the options without the endpoints that have failed. Returns the last

@@ -1,7 +1,7 @@
 //! Defines the error of a subcommand: a message and an exit code.
 
-use server::client::ClientError;
-use server::config::ConfigError;
+use crate::client::ClientError;
+use crate::config::ConfigError;
 
 /// An error message and the exit code. Requested help is a `Failure` with code 0.
 #[derive(Debug)]

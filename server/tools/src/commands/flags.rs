@@ -8,7 +8,8 @@ use std::sync::OnceLock;
 
 use clap::ArgAction;
 use clap::builder::BoolishValueParser;
-use server::client::{ClientOptions, PemPaths};
+
+use crate::client::{ClientOptions, PemPaths};
 
 /// Client credentials and verification of the server's certificate: etcdctl's flags and variables.
 #[derive(Debug, Clone, clap::Args)]
@@ -142,7 +143,7 @@ impl StoreFlags {
 pub(super) fn rate(text: &str) -> Result<u64, String> {
     let bytes = match text.parse::<u64>() {
         Ok(megabytes) => megabytes.saturating_mul(1_000_000),
-        Err(_) => server::config::parse_size(text.strip_suffix("/s").unwrap_or(text))
+        Err(_) => crate::config::parse_size(text.strip_suffix("/s").unwrap_or(text))
             .map_err(|error| error.to_string())?,
     };
     if bytes == 0 { Err("the rate must be greater than 0".to_owned()) } else { Ok(bytes) }

@@ -4,14 +4,14 @@ use std::ffi::OsString;
 
 use clap::{Parser, Subcommand};
 use serde_json::json;
-use server::client::{Client, ClientError};
-use server::pb::keelsonpb::{
-    GroupAddRequest, GroupLeadRequest, GroupListRequest, GroupRetireRequest, GroupStatus,
-};
 
 use super::Failure;
 use super::flags::{StoreFlags, parse};
 use super::table::table;
+use crate::client::{Client, ClientError};
+use crate::protocol::pb::keelsonpb::{
+    GroupAddRequest, GroupLeadRequest, GroupListRequest, GroupRetireRequest, GroupStatus,
+};
 
 /// Show the raft groups as seen by one member, add or retire a group, or set a group's leader
 #[derive(Debug, Parser)]

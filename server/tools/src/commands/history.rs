@@ -6,14 +6,14 @@ use std::fmt::Write as _;
 use clap::Parser;
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use server::client::Client;
-use server::pb::keelsonpb::{KeyHistoryRequest, KeyHistoryResponse, KeyVersion};
-use server::space::{printable, readable};
 
 use super::flags::{StoreFlags, parse};
 use super::space::{ListFlags, failure};
 use super::table::table;
 use super::{Failure, bytes};
+use crate::client::Client;
+use crate::protocol::pb::keelsonpb::{KeyHistoryRequest, KeyHistoryResponse, KeyVersion};
+use crate::protocol::space::{printable, readable};
 
 /// List the versions of a key that are not compacted, newest first, with revision, time and size
 #[derive(Debug, Parser)]

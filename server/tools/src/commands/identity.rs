@@ -2,9 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use server::backup::{Catalogue, Identities};
-
 use super::Failure;
+use crate::backup::{Catalogue, Identities};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct IdentityFlags {

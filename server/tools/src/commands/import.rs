@@ -4,14 +4,14 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{ArgAction, Parser};
-use server::config::Invocation;
-use server::import::{ImportOptions, Imported};
-use server::serve::Settings;
 
 use super::Failure;
 use super::bump::ClusterBumpFlags;
 use super::flags::parse_own;
 use super::progress::{Progress, Unit};
+use crate::config::Invocation;
+use crate::import::{ImportError, ImportOptions, Imported};
+use crate::settings::Settings;
 
 /// The help text after the flags.
 const HOW: &str = "\
@@ -56,11 +56,15 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
     // A stopped member's directory has all that its clients saw.
     let bump = if from.is_dir() && !bump.is_given() { raft::Bump::By(0) } else { bump.bump(&settings)? };
+    if from.is_dir() && crate::backup::holds_backups(&from) {
+        let reason = "it holds Keelson backups: use `keelson restore --from`".to_owned();
+        return Err(Failure::failed(&ImportError::Source { file: from.display().to_string(), reason }));
+    }
     let (skips_hash_check, wal_dir) = (skip_hash_check.unwrap_or(false), config.etcd_wal_dir.clone());
     let options = ImportOptions { skips_hash_check, bump, wal_dir };
     let mut progress = Progress::new();
     let mut told = |changes: u64| progress.tell("writing changes", changes, Unit::Count(0));
-    let imported = server::import::run(&from, &settings, options, &mut told);
+    let imported = crate::import::run(&from, &settings, options, &mut told);
     drop(progress);
     let Imported { changes, entries, leases, revision } =
         imported.map_err(|error| Failure::failed(&error))?;

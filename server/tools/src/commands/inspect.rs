@@ -9,9 +9,9 @@ use engine::check::{DictionaryContent, Inventory};
 use raft::Identity;
 use raft::sets::SetId;
 use serde_json::{Value, json};
-use server::space::readable;
 
 use super::bytes;
+use crate::protocol::space::readable;
 
 /// Inspects the directory. Returns the report, and whether everything was readable.
 ///

@@ -3,16 +3,16 @@
 use std::ffi::OsString;
 
 use clap::{ArgAction, Parser};
-use server::config::{self, Invocation};
-use server::logging::Level;
-use server::migrate::{self, Cutover, Migrated};
-use server::serve::Settings;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::Failure;
 use super::flags::{AccessFlags, parse_own};
 use super::progress::{Progress, Unit, log_to_stderr};
 use super::waiting::{asked, interrupted};
+use crate::config::{self, Invocation};
+use crate::logging::Level;
+use crate::migrate::{self, Cutover, Migrated};
+use crate::settings::Settings;
 
 /// Number of cutover attempts that find the source still changing before the user is notified. The first few
 /// may be due to expiring leases.
@@ -141,5 +141,5 @@ fn report(settings: &Settings, migrated: &Migrated, flags: &Flags) -> String {
 
 /// The command that lets the source accept writes again.
 fn undo(flags: &Flags) -> String {
-    format!("`etcdctl --endpoints {} alarm disarm`", server::redact::credentials(&flags.from.join(",")))
+    format!("`etcdctl --endpoints {} alarm disarm`", crate::util::redact::credentials(&flags.from.join(",")))
 }

@@ -8,9 +8,6 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use futures_util::FutureExt as _;
-use server::client::{ClientOptions, PemPaths};
-use server::logging::Level;
-use server::mirror::{self, MirrorError, MirrorOptions, Mirrored};
 use tokio::net::TcpListener;
 use tokio::signal::unix::SignalKind;
 
@@ -18,6 +15,9 @@ use super::Failure;
 use super::flags::{StoreFlags, parse};
 use super::progress::{Progress, Unit, log_to_stderr};
 use super::waiting::{asked, stop_signal};
+use crate::client::{ClientOptions, PemPaths};
+use crate::logging::Level;
+use crate::mirror::{self, MirrorError, MirrorOptions, Mirrored};
 
 /// The help text after the flags.
 const HOW: &str = "\

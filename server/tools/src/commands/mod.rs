@@ -26,7 +26,7 @@ mod inspect;
 mod migrate;
 mod mirror;
 mod moment;
-pub(crate) mod output;
+pub mod output;
 mod password;
 mod policy;
 mod progress;
@@ -82,7 +82,7 @@ enum What {
 }
 
 /// Runs the subcommand that `args` (without the binary's name) begin with; `None` if there is none.
-pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
+pub fn run(args: &[OsString]) -> Option<ExitCode> {
     let what = match args.first()?.to_str()? {
         "help" => return help(args.get(1)?),
         "import" => return Some(end(import::run(&args[1..]))),
@@ -114,7 +114,7 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
         }
     };
     let Command { what, directory, json, identities } = &command;
-    let found = match (what, server::backup::holds_backups(directory)) {
+    let found = match (what, crate::backup::holds_backups(directory)) {
         (_, false) if !identities.is_empty() => Err("--identity is for encrypted backups, and the directory has none".to_owned()),
         (What::Check, false) => check::run(directory, *json).map_err(|error| error.to_string()),
         (What::Inspect, false) => inspect::run(directory, *json).map_err(|error| error.to_string()),
@@ -135,11 +135,11 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
 
 /// Implements `keelson help COMMAND`: prints the command's help, or lists the commands if it is unknown.
 fn help(command: &OsString) -> Option<ExitCode> {
-    let is_known = server::config::COMMANDS.iter().any(|(name, _)| command == name);
+    let is_known = crate::config::COMMANDS.iter().any(|(name, _)| command == name);
     if is_known {
         return run(&[command.clone(), "--help".into()]);
     }
-    let names: Vec<&str> = server::config::COMMANDS.iter().map(|(name, _)| *name).collect();
+    let names: Vec<&str> = crate::config::COMMANDS.iter().map(|(name, _)| *name).collect();
     eprintln!("{command:?} is not a command; the commands are: {}", names.join(", "));
     Some(ExitCode::from(2))
 }
@@ -150,7 +150,10 @@ fn end(result: Result<String, Failure>) -> ExitCode {
         Ok(text) => output::finish(&text, ExitCode::SUCCESS),
         Err(Failure { text, code: 0 }) => {
             // Help shows the values of variables.
-            output::finish(&format!("{}\n", server::redact::credentials(text.trim_end())), ExitCode::SUCCESS)
+            output::finish(
+                &format!("{}\n", crate::util::redact::credentials(text.trim_end())),
+                ExitCode::SUCCESS,
+            )
         }
         Err(Failure { text, code }) => {
             output::report(text.trim_end());
@@ -196,8 +199,8 @@ fn parse(what: What, words: &[OsString]) -> Result<Option<Command>, String> {
 
 /// Opens a data directory read-only. Rejects an etcd data directory.
 fn open(directory: &std::path::Path) -> engine::Result<Arc<dyn Disk>> {
-    let disk = DirDisk::open_read_only(&server::import::store_dir(directory))?;
-    server::recover::check_finished(&disk)?;
+    let disk = DirDisk::open_read_only(&crate::import::store_dir(directory))?;
+    crate::recover::check_finished(&disk)?;
     let names = disk.list().map_err(|error| engine::Error::io("data directory", &error))?;
     if names.iter().any(|name| name == "member") {
         let text = format!(

@@ -4,7 +4,8 @@
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, Zoned};
-use server::backup::At;
+
+use crate::backup::At;
 
 /// The output of `date -u`: in the C locale, and in en_US and en_GB, each with a newer and an older glibc.
 const DATE_FORMATS: [&str; 5] = [

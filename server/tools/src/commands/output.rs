@@ -7,7 +7,7 @@ use std::sync::mpsc;
 use std::thread::JoinHandle;
 
 /// Prints a command's result and returns `code`, or 1 if the result could not be written.
-pub(crate) fn finish(text: &str, code: ExitCode) -> ExitCode {
+pub fn finish(text: &str, code: ExitCode) -> ExitCode {
     match print(text) {
         Ok(()) => code,
         Err(error) => {
@@ -62,7 +62,7 @@ pub(super) fn warn(warning: &str) {
 }
 
 /// Writes a line to stderr, without credentials.
-pub(crate) fn report(line: &str) {
+pub fn report(line: &str) {
     // There is nowhere left to report a failure.
-    let _ = writeln!(io::stderr(), "{}", server::redact::credentials(line));
+    let _ = writeln!(io::stderr(), "{}", crate::util::redact::credentials(line));
 }

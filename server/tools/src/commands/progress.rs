@@ -5,8 +5,9 @@ use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use server::config::ConfigError;
-use server::logging::{self, Format, Guard, Level, LogConfig, Output};
+
+use crate::config::ConfigError;
+use crate::logging::{self, Format, Guard, Level, LogConfig, Output};
 
 /// The unit in which progress is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

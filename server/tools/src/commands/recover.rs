@@ -5,15 +5,15 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use server::config::{self, Invocation};
-use server::recover::{Report, Undone};
-use server::serve::Settings;
 
 use super::bump::BumpFlags;
 use super::flags::parse_own;
 use super::output::warn;
 use super::progress::{Progress, Unit};
 use super::{Failure, block_on};
+use crate::config::{self, Invocation};
+use crate::recover::{Report, Undone};
+use crate::settings::Settings;
 
 const HOW: &str = "\
 Stop all members first, and recover only one. Writes that only the lost members had are gone. Afterwards, start this member with
@@ -75,16 +75,14 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
     let (survivor, other_sets) = data_dir.split_first().unwrap_or((&config.data_dir, &[]));
     if undo {
-        let undone = block_on(server::recover::undo(survivor, &settings, force))?;
+        let undone = block_on(crate::recover::undo(survivor, &settings, force))?;
         return Ok(undone_text(&undone.map_err(|error| Failure::failed(&error))?));
     }
     let mut progress = Progress::new();
     let mut written = |keys| progress.tell("writing keys", keys, Unit::Count(0));
     let done = match &rehearse_into {
-        Some(target) => {
-            server::recover::rehearse(survivor, other_sets, target, &settings, bump, &mut written)
-        }
-        None => block_on(server::recover::run(survivor, other_sets, &settings, bump, &mut written))?,
+        Some(target) => crate::recover::rehearse(survivor, other_sets, target, &settings, bump, &mut written),
+        None => block_on(crate::recover::run(survivor, other_sets, &settings, bump, &mut written))?,
     };
     drop(progress);
     let report = done.map_err(|error| Failure::failed(&error))?;

@@ -5,11 +5,6 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use server::backup::undo::Selection;
-use server::backup::{self, At, Catalogue, Restored};
-use server::client::Client;
-use server::config::Invocation;
-use server::serve::Settings;
 
 use super::Failure;
 use super::bump::ClusterBumpFlags;
@@ -19,6 +14,11 @@ use super::moment::Moment;
 use super::progress::{Progress, Unit};
 use super::restore_keys::{self, WriteFlags};
 use super::selection::SelectionFlags;
+use crate::backup::undo::Selection;
+use crate::backup::{self, At, Catalogue, Restored};
+use crate::client::Client;
+use crate::config::Invocation;
+use crate::settings::Settings;
 
 /// The help text after the flags.
 const HOW: &str = "\

@@ -4,15 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use server::backup::undo::{ApplyError, Controllers, Options, Phase, Plan, Point, Selection, Source};
-use server::backup::{Catalogue, ExpiredKeys};
-use server::client::Client;
-use server::diff::{Change, Counts};
-use server::space::readable;
-
 use super::table::table;
 use super::waiting::interrupted;
 use super::{Failure, diff, output};
+use crate::backup::undo::{ApplyError, Controllers, Options, Phase, Plan, Point, Selection, Source};
+use crate::backup::{Catalogue, ExpiredKeys};
+use crate::client::Client;
+use crate::diff::{Change, Counts};
+use crate::protocol::space::readable;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct WriteFlags {

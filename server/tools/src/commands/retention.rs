@@ -19,7 +19,7 @@ fn parse_until(text: &str, now: Timestamp) -> Result<Duration, String> {
         let start = now.to_zoned(TimeZone::UTC).checked_sub(text.parse::<Span>().ok()?).ok()?;
         Some(Duration::try_from(now.duration_since(start.timestamp())).unwrap_or_default())
     };
-    let period = server::config::parse_duration(text).ok().or_else(by_calendar).ok_or(
+    let period = crate::config::parse_duration(text).ok().or_else(by_calendar).ok_or(
         "expected a period like 90min, 36h, 7d, 4w, 3mo, 1y or \"30 days\", with the largest unit first",
     )?;
     // Other flags take zero to mean no limit.

@@ -3,12 +3,12 @@
 use std::ffi::{OsStr, OsString};
 
 use bytes::Bytes;
-use server::backup::At;
-use server::backup::undo::{Point, Selection};
 
 use super::Failure;
 use super::moment::Moment;
 use super::space::key;
+use crate::backup::At;
+use crate::backup::undo::{Point, Selection};
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("selection").multiple(true))]

@@ -5,11 +5,11 @@ use std::ffi::OsStr;
 
 use bytes::Bytes;
 use raft::space::{ROWS_DEFAULT, ROWS_MAX};
-use server::client::ClientError;
-use server::space::unescape;
 use tonic::{Code, Status};
 
 use super::Failure;
+use crate::client::ClientError;
+use crate::protocol::space::unescape;
 
 /// The row label for keys that have no further `/` after the prefix.
 pub(super) const NO_SLASH: &str = "* (no further /)";

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use server::config::{self, ConfigError, Invocation, Notice};
+use crate::config::{self, ConfigError, Invocation, Notice};
 
 /// Reads the flags as the member will, which is started with the same ones. So a configuration file overrides
 /// them all, which causes a warning.

@@ -4,12 +4,12 @@ use std::ffi::OsString;
 
 use clap::Parser;
 use serde_json::json;
-use server::client::{Client, ClientError};
-use server::pb::keelsonpb::{MemberVersion, VersionListRequest, VersionListResponse};
 
 use super::Failure;
 use super::flags::{StoreFlags, parse};
 use super::table::table;
+use crate::client::{Client, ClientError};
+use crate::protocol::pb::keelsonpb::{MemberVersion, VersionListRequest, VersionListResponse};
 
 /// Show the cluster version and the release of each member, as seen by one member
 #[derive(Debug, Parser)]

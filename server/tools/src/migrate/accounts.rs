@@ -3,8 +3,8 @@
 use raft::auth::Accounts;
 
 use super::{MigrateError, Result};
+use crate::accounts;
 use crate::client::Failover;
-use crate::tools::accounts;
 
 /// Checks that the source's users and roles still match `copied`.
 ///

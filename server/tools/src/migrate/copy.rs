@@ -9,8 +9,8 @@ use ring::digest::{Context, SHA256};
 use super::{MARK, MigrateError, Progress, Result};
 use crate::bolt::Reader;
 use crate::client::{Client, ClientError, Failover};
+use crate::import::Database;
 use crate::protocol::pb::etcdserverpb::SnapshotRequest;
-use crate::tools::import::Database;
 
 /// Maximum number of snapshot download attempts before the migration fails.
 const ATTEMPTS_MAX: u32 = 10;

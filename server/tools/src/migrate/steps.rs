@@ -14,10 +14,10 @@ use tokio::time::Instant;
 use super::verify::verify;
 use super::{MigrateError, Migrated, Progress, Result, accounts, copy};
 use crate::client::Failover;
+use crate::follow::Follower;
+use crate::import::{Keys, keys};
+use crate::leases::{self, CONCURRENCY};
 use crate::settings::Settings;
-use crate::tools::follow::Follower;
-use crate::tools::import::{Keys, keys};
-use crate::tools::leases::{self, CONCURRENCY};
 
 /// How often the source's revision is read.
 const POLL_EVERY: Duration = Duration::from_millis(500);

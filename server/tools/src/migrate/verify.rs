@@ -5,9 +5,9 @@ use raft::request::KeyValue;
 use raft::{Asker, ImportTail, LoggedRequest, PastChange};
 
 use super::{MigrateError, Result, beside};
-use crate::api::Hasher;
 use crate::client::{ClientError, Failover};
 use crate::protocol::pb::etcdserverpb::{HashKvRequest, HashKvResponse};
+use crate::protocol::stored::Hasher;
 
 /// Compacts `store`, which ends at `revision`, to the source's compaction revision, and checks that both have
 /// the same hash. Returns the hash, or `None` if the source can no longer hash `revision`: the caller must

@@ -8,8 +8,8 @@ use std::time::Duration;
 use sorted::VecSet;
 
 use super::{Result, source_error, target_error};
+use crate::accounts::{self, Status};
 use crate::client::Failover;
-use crate::tools::accounts::{self, Status};
 
 /// How often the auth revisions are read.
 const POLL_EVERY: Duration = Duration::from_secs(10);

@@ -11,9 +11,9 @@ use tokio::time::sleep;
 use super::leases::Leases;
 use super::{MirrorError, Result, source_error, target_error};
 use crate::client::{ClientError, Failover};
+use crate::follow::{FollowError, Follower};
+use crate::leases::{are_expiries, list};
 use crate::protocol::pb::etcdserverpb::RangeRequest;
-use crate::tools::follow::{FollowError, Follower};
-use crate::tools::leases::{are_expiries, list};
 use crate::util::clock;
 
 /// How long the target may still apply the requests of an earlier mirror process.

@@ -12,11 +12,11 @@ use tokio::sync::watch;
 
 use super::{MirrorError, Result, source_error, target_error};
 use crate::client::{ClientError, Failover};
+use crate::diff;
+use crate::follow::{FollowError, Follower};
 use crate::protocol::pb::etcdserverpb::{CompactionRequest, HashKvRequest, HashKvResponse, RangeRequest};
 use crate::protocol::pb::mvccpb::KeyValue;
-use crate::tools::diff;
-use crate::tools::follow::{FollowError, Follower};
-use crate::tools::scan::{Snapshot, on_wire, prefix_range};
+use crate::scan::{Snapshot, on_wire, prefix_range};
 
 /// How often the target is compacted to the source's compaction revision.
 const COMPACT_EVERY: Duration = Duration::from_secs(60);

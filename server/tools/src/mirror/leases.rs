@@ -20,8 +20,8 @@ use super::schedule::Schedule;
 use super::ttls::{ENDED_TTL_SECONDS, Ttls};
 use super::{Result, source_error, target_error};
 use crate::client::{Client, ClientError, Failover, REQUEST_TIMEOUT, within};
+use crate::leases::{CONCURRENCY, describe, list};
 use crate::protocol::pb::etcdserverpb as pb;
-use crate::tools::leases::{CONCURRENCY, describe, list};
 
 /// Maximum number of lease renewals that are sent at once. A lease that becomes due waits for at most one
 /// such batch.

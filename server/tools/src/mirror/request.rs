@@ -6,10 +6,10 @@ use bytes::Bytes;
 use raft::ImportedChange;
 
 use crate::client::{Client, ClientError, Failover};
+use crate::leases::describe;
 use crate::protocol::pb::etcdserverpb as pb;
 use crate::protocol::pb::etcdserverpb::request_op::Request as Op;
-use crate::tools::leases::describe;
-use crate::tools::scan::successor;
+use crate::scan::successor;
 
 /// A write to the target.
 pub(super) enum Request {

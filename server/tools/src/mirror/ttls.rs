@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::client::{ClientError, Failover};
-use crate::tools::leases::{describe, list};
+use crate::leases::{describe, list};
 
 /// The TTL that the target grants to a lease that has already ended on the source, but that revisions yet to
 /// be mirrored still use.

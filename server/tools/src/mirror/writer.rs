@@ -24,8 +24,8 @@ use super::pace::{Pace, WINDOW_MAX};
 use super::request::Request;
 use super::{MirrorError, Result, source_error, target_error};
 use crate::client::{ClientError, Failover, REQUEST_TIMEOUT, within};
+use crate::follow::{FollowError, Follower};
 use crate::protocol::pb::etcdserverpb::Compare;
-use crate::tools::follow::{FollowError, Follower};
 
 /// Maximum bytes of keys and values in flight.
 const WINDOW_BYTES_MAX: usize = 4 << 20;

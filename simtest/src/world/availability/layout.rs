@@ -11,7 +11,7 @@ use std::time::Duration;
 use raft::Store;
 use raft::request::RangeChange;
 use raft::sets::{MovePace, SetStatus};
-use server::flag::Flag;
+use server_base::util::flag::Flag;
 
 use super::has_default_policies;
 use crate::world::member::TELL_MS;

@@ -43,8 +43,8 @@ use std::time::Duration;
 use raft::Store;
 use raft::policy::Policy;
 use raft::ranges::RangePolicy;
-use server::flag::Flag;
-use server::serve::Settings;
+use server_base::settings::Settings;
+use server_base::util::flag::Flag;
 
 use super::computer::Computer;
 use super::member::TELL_MS;

@@ -26,7 +26,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use raft::sets::SetId;
 use raft::{Origin, Store};
-use server::flag::Flag;
+use server_base::util::flag::Flag;
 
 use super::coverage::Coverage;
 use super::dice::Dice;

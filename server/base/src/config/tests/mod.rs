@@ -39,7 +39,8 @@ fn config(args: &str) -> Config {
 
 /// Whether one of `notices` is a warning with `want` in it.
 fn told(notices: &[Notice], want: &str) -> bool {
-    notices.iter().any(|notice| notice.is_warning() && notice.to_string().contains(want))
+    let is_warning = |notice: &Notice| !matches!(notice, Notice::UsedVariable { .. } | Notice::LoadedFile(_));
+    notices.iter().any(|notice| is_warning(notice) && notice.to_string().contains(want))
 }
 
 fn texts(urls: &[ListenUrl]) -> String {
@@ -78,7 +79,6 @@ fn defaults_are_etcds() {
     assert_eq!((config.max_txn_ops, config.max_request_bytes), (128, 1_572_864));
     assert_eq!(config.max_concurrent_streams, u32::MAX);
     assert_eq!(config.quota_bytes(), Some(2 << 30));
-    assert_eq!(config.snapshot_count, 10_000);
     assert_eq!(config.grpc_keepalive_interval, Some(Duration::from_secs(7200)));
     assert_eq!(config.grpc_keepalive_timeout, Some(Duration::from_secs(20)));
     assert_eq!(config.grpc_keepalive_min_time, Duration::from_secs(5));

@@ -12,13 +12,14 @@ use tonic::{Request, Response, Status};
 use super::observe;
 use super::queue::{Entrant, Place, Queue};
 use super::{failed, session};
-use crate::api::{Context, translate};
+use crate::api::Context;
 use crate::metrics::grpc::Method;
 use crate::protocol::error::Refusal;
 use crate::protocol::pb::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
+use crate::protocol::translate;
 
 #[derive(Debug, Clone)]
 pub(crate) struct ElectionApi(pub(in crate::api) Arc<Context>);

@@ -13,9 +13,10 @@ use tonic::Status;
 
 use super::failed;
 use super::queue::Queue;
+use crate::api::Context;
 use crate::api::call::{Call, Endings};
-use crate::api::{Context, translate};
 use crate::protocol::pb::v3electionpb::LeaderResponse;
+use crate::protocol::translate;
 
 /// The response stream of an Observe call.
 pub(super) fn leaders(

@@ -9,13 +9,13 @@ use raft::{HistoryRead, StoredRow, StoredRows, WholeRead};
 use ring::digest::{self, SHA256};
 use tokio::sync::mpsc;
 
-use super::super::hash::put_stored_key;
 use super::super::read_ahead::ReadAhead;
 use super::super::rows;
 use super::buckets;
 use crate::api::stalled::send_unless_stalled;
 use crate::bolt::{Database, KEY_BYTES_MAX, Plan};
 use crate::protocol::pb::etcdserverpb::SnapshotResponse;
+use crate::protocol::stored::put_stored_key;
 use crate::protocol::version;
 
 /// Maximum bytes of the snapshot file in one message.

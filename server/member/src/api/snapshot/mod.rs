@@ -23,21 +23,18 @@ use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
 use super::call::{Call, Endings};
-use super::hash::put_stored_key;
 use super::read_ahead::ReadAhead;
 use super::{Context, auth, maintenance};
 use crate::bolt::Bucket;
 use crate::protocol::error::{snapshot_status, unconfirmed_snapshot};
 use crate::protocol::pb::authpb;
 use crate::protocol::pb::etcdserverpb::SnapshotResponse;
+use crate::protocol::stored::{POLICIES_KEY, StoredLease, put_stored_key};
 use crate::protocol::{members, version};
 use making::{Answer, make};
 
 /// Maximum number of messages queued for the client.
 const WAITING_MAX: usize = 8;
-
-/// The key in the bucket `meta` that has the policies as JSON, unless both are the default. etcd ignores it.
-pub(crate) const POLICIES_KEY: &str = "keelsonPolicies";
 
 /// The messages of a snapshot.
 pub(super) type Blobs = BoxStream<'static, Result<SnapshotResponse, Status>>;
@@ -108,18 +105,6 @@ impl Sending {
             }
         }
     }
-}
-
-/// A lease as etcd stores it.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct StoredLease {
-    #[prost(int64, tag = "1")]
-    pub(crate) id: i64,
-    #[prost(int64, tag = "2")]
-    pub(crate) ttl: i64,
-    /// The lease's remaining TTL in seconds; 0 means the full TTL.
-    #[prost(int64, tag = "3")]
-    pub(crate) remaining_ttl: i64,
 }
 
 /// All of etcd's buckets except `key`.

@@ -202,7 +202,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_sample_covers_only_its_own_interval() {
-        let metrics = Metrics::new();
+        let metrics = Metrics::new(crate::config::MetricsDetail::Basic);
         metrics.disk.synced(Duration::from_secs(1));
         metrics.grpc.begin(Method::KvRange).end(Code::Ok);
         let before = Totals::read(&metrics, 10);

@@ -386,7 +386,7 @@ mod tests {
 
     #[test]
     fn mutated_http2_frames_pass_unchanged() {
-        crate::util::mutate::run(2000, &fuzz::seeds(), fuzz::check);
+        crate::mutate::run(2000, &fuzz::seeds(), fuzz::check);
     }
 
     #[tokio::test(start_paused = true)]

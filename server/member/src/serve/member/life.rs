@@ -77,7 +77,7 @@ where
     Served: Future<Output = ()>,
 {
     let Start { settings, disk, seed, host, force, stop: mut asked_to_stop } = start;
-    let metrics = Metrics::with(settings.observation.metrics);
+    let metrics = Metrics::new(settings.observation.metrics);
     let mut storage = Storage::new(Arc::clone(&host));
     let opening = async {
         let engine = open_engine(settings, &disk, seed, force, accept).await?;

@@ -41,12 +41,14 @@ use super::request::slow::{Remote, Slow};
 use crate::api::checkpoints::Checkpoints;
 use crate::api::{AskedHashes, Context, FarRevisions, Limits, Readers, Services, Spools, Workers};
 use crate::auth::{Logins, Passwords};
+use crate::http;
 use crate::http::status::StatusPage;
-use crate::http::{self, Access, Pages, View};
+use crate::http::{Pages, View};
 use crate::logging::traces::Traces;
 use crate::metrics::Metrics;
 use crate::metrics::store::Facts;
 use crate::runtime::executor::Executor;
+use crate::settings::Access;
 use crate::settings::{ListenSettings, Settings};
 use crate::util::flag::{Flag, FlagPole};
 use crate::util::task::spawn;
@@ -258,7 +260,7 @@ impl Member {
     }
 
     /// Sets the gRPC health status to `NOT_SERVING`.
-    pub async fn retire(&self) {
+    pub(crate) async fn retire(&self) {
         self.health.set_service_status("", ServingStatus::NotServing).await;
     }
 

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use prost::Message as _;
 
-use crate::api::NestedTxn;
+use crate::protocol::nested::NestedTxn;
 use crate::protocol::pb::etcdserverpb::{
     AlarmRequest, CompactionRequest, Compare, DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest,
     LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, compare, request_op,

@@ -15,9 +15,9 @@ use prost::Message as _;
 
 use super::rows::Rows;
 use super::tap::{Counted, Kept, Watcher as _};
-use crate::api::NestedTxn;
 use crate::api::deadline;
 use crate::protocol::limits::TXN_DEPTH_MAX;
+use crate::protocol::nested::NestedTxn;
 use crate::protocol::pb::etcdserverpb::request_op::Request;
 use crate::protocol::pb::etcdserverpb::{Compare, PutRequest, RangeResponse, RequestOp, TxnRequest};
 use crate::protocol::pb::mvccpb::KeyValue;

@@ -29,5 +29,5 @@ pub(super) mod unread;
 
 #[test]
 fn mutated_grpc_bodies_read_as_with_prost() {
-    crate::util::mutate::run(3000, &fuzz::seeds(), fuzz::check);
+    crate::mutate::run(3000, &fuzz::seeds(), fuzz::check);
 }

@@ -24,8 +24,8 @@ use super::sets;
 use crate::config::{Config, Resolver};
 use crate::data_dir::{ETCD_SOURCE, JOINING, REBUILD};
 use crate::errors::ServeError;
+use crate::import::in_place;
 use crate::settings::Settings;
-use crate::tools::import::in_place;
 
 /// The default of `--initial-advertise-peer-urls`.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";

@@ -24,7 +24,7 @@ impl Catalogue {
     /// fresh start, returns the last backup from before it. Releases up to 5bcff03 add such backups without
     /// asking.
     #[must_use]
-    pub fn displaced(&self) -> Option<&Backup> {
+    pub(crate) fn displaced(&self) -> Option<&Backup> {
         let newest = self.newest_readable()?;
         let own = || self.backups.iter().filter(|backup| backup.has_store_of(newest));
         if own().any(|it| it.fresh_start || it.reinstated)

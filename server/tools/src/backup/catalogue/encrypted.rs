@@ -25,7 +25,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// [`BackupError::Folder`] if the location has backups of the other kind, or files of one.
-    pub fn check_kind(&self, encrypts: bool) -> Result<()> {
+    pub(crate) fn check_kind(&self, encrypts: bool) -> Result<()> {
         let is_other = |name: &String| (is_ours(name) || is_entry(name)) && is_encrypted(name) != encrypts;
         let Some(name) = self.names()?.into_iter().rfind(is_other) else { return Ok(()) };
         let (kind, remedy) = if encrypts {

@@ -19,26 +19,26 @@ use super::Catalogue;
 
 /// How a backup relates to the others in its location.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Standing {
+pub(crate) struct Standing {
     /// An identifier that is equal for all backups of the same history.
-    pub history: usize,
+    pub(crate) history: usize,
     /// Whether another history has replaced its history.
-    pub is_abandoned: bool,
+    pub(crate) is_abandoned: bool,
     /// Whether an earlier backup has newer data.
-    pub is_stale: bool,
+    pub(crate) is_stale: bool,
 }
 
 impl Catalogue {
     /// All backups with their standing, in the order in which they were made.
     #[must_use]
-    pub fn standings(&self) -> Vec<(&Backup, Standing)> {
+    pub(crate) fn standings(&self) -> Vec<(&Backup, Standing)> {
         self.histories(None).0
     }
 
     /// The newest backup of each history that may yet turn out to be the right one, because only a recovery or
     /// a reinstatement has ranked it below the current one. Pruning keeps these.
     #[must_use]
-    pub fn protected(&self) -> Vec<&Backup> {
+    pub(crate) fn protected(&self) -> Vec<&Backup> {
         let ((_, mut tips), Some(newest)) = (self.histories(None), self.newest_readable()) else {
             return Vec::new();
         };
@@ -155,15 +155,6 @@ impl Catalogue {
         self.backups.last().zip(self.newest_readable()).filter(|(last, newest)| !std::ptr::eq(*last, *newest))
     }
 
-    /// The number of backups, counted from the oldest, that precede the last restore or forced new cluster.
-    #[must_use]
-    pub fn abandoned(&self) -> usize {
-        self.standings()
-            .iter()
-            .rposition(|(_, it)| it.is_abandoned && !it.is_stale)
-            .map_or(0, |last| last + 1)
-    }
-
     pub(in super::super) fn newest_readable(&self) -> Option<&Backup> {
         Some(self.standings().into_iter().rfind(|(_, standing)| !standing.is_stale)?.0)
     }
@@ -173,7 +164,7 @@ impl Backup {
     /// Whether a recovery has replaced the history of `other` by that of this backup. That holds for the
     /// cluster that was recovered, and for an earlier recovery of the same cluster.
     #[must_use]
-    pub fn replaces(&self, other: &Backup) -> bool {
+    pub(crate) fn replaces(&self, other: &Backup) -> bool {
         let recovered_ms = |backup: &Backup| backup.predecessors.iter().map(|it| it.recovered_ms).max();
         let has_common_origin =
             || other.predecessors.iter().any(|it| self.recovered_ms(&it.stores).is_some());

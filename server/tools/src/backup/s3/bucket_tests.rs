@@ -4,8 +4,8 @@ use http::Method;
 
 use super::fake::Fake;
 use super::*;
-use crate::tools::backup::Catalogue;
-use crate::tools::backup::entry::{Stored, empty};
+use crate::backup::Catalogue;
+use crate::backup::entry::{Stored, empty};
 
 fn open(fake: &Fake, is_writable: bool) -> Catalogue {
     Catalogue::read(Box::new(Bucket::new(fake.client(), is_writable).unwrap()), "main".to_owned()).unwrap()

@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::page::{Class, Page};
-use crate::tools::backup::storage::{REJECTED, UNAVAILABLE};
+use crate::backup::storage::{REJECTED, UNAVAILABLE};
 
 /// Objects by name.
 pub(super) type Listing = BTreeMap<String, Listed>;

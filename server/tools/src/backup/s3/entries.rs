@@ -12,7 +12,7 @@ use raft::sealed_json;
 
 use super::client::{Client, Listing, classify};
 use super::index::{self, Index};
-use crate::tools::backup::storage::{Entry, REJECTED, corrupt};
+use crate::backup::storage::{Entry, REJECTED, corrupt};
 
 /// The number of entries that are read concurrently.
 const PARALLEL_ENTRIES: usize = 32;

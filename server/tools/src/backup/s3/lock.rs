@@ -21,7 +21,7 @@ use ring::rand::{SystemRandom, generate};
 use tokio::sync::RwLock;
 
 use super::client::Client;
-use crate::tools::backup::storage::UNAVAILABLE;
+use crate::backup::storage::UNAVAILABLE;
 use crate::util::clock;
 
 const PREFIX: &str = "LOCK-";
@@ -45,7 +45,7 @@ static LOCKS: Mutex<Vec<Weak<Shared>>> = Mutex::new(Vec::new());
 
 /// Removes this process's locks on S3 locations, before it exits without dropping its catalogues. Backups in
 /// progress there fail. Blocks for up to 10 s per lock, and prints a warning if one remains.
-pub fn release_locks() {
+pub(crate) fn release_locks() {
     let locks = LOCKS.lock().clone();
     locks.iter().filter_map(Weak::upgrade).for_each(|lock| lock.release(EXIT_TIMEOUT));
 }

@@ -56,7 +56,7 @@ use super::spool::Spool;
 use super::storage::{Entry, REJECTED, Storage, Upload};
 use client::Client;
 use connector::Connector;
-pub use lock::release_locks;
+pub(crate) use lock::release_locks;
 use settings::NO_CHECKSUMS;
 use variables::Variables;
 use writer::Writer;

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 
 use super::client::Client;
-use crate::tools::backup::spool::Spool;
-use crate::tools::backup::storage::{UNAVAILABLE, Upload};
+use crate::backup::spool::Spool;
+use crate::backup::storage::{UNAVAILABLE, Upload};
 
 /// Maximum bytes transferred by one upload or download request. S3 allows 10,000 parts, which limits a file
 /// to 78 GiB.

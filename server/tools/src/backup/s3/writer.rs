@@ -15,8 +15,8 @@ use sorted::VecSet;
 use super::client::{Client, Listing};
 use super::lock::{self, Lock};
 use super::page::Class;
-use crate::tools::backup::names::{ENDING, is_ours};
-use crate::tools::backup::storage::REJECTED;
+use crate::backup::names::{ENDING, is_ours};
+use crate::backup::storage::REJECTED;
 
 /// How often a change is begun, each time after a check of the lock.
 const CHANGE_ATTEMPTS: u32 = 6;

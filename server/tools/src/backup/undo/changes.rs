@@ -6,10 +6,10 @@ use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use bytes::Bytes;
 use tempfile::SpooledTempFile;
 
+use crate::backup::{BackupError, Result};
+use crate::diff::Change;
+use crate::kube::{Object, Reference, is_opaque};
 use crate::protocol::pb::mvccpb::KeyValue;
-use crate::tools::backup::{BackupError, Result};
-use crate::tools::diff::Change;
-use crate::tools::kube::{Object, Reference, is_opaque};
 
 /// Maximum bytes of values in memory. Beyond this, they spill to an unnamed temporary file.
 const MEMORY_BYTES: usize = 64 << 20;

@@ -12,14 +12,14 @@ use super::outside::deleted_outside;
 use super::past::Past;
 use super::selection::Selection;
 use super::view::{View, is_denied};
-use crate::protocol::pb::mvccpb::KeyValue;
-use crate::protocol::space::readable;
-use crate::tools::backup::{BackupError, Result};
-use crate::tools::kube::{
+use crate::backup::{BackupError, Result};
+use crate::kube::{
     ClaimSpec, DEFINITIONS, Layout, Object, ServiceSpec, VolumeSpec, is_allocated_claim, is_unfinished_job,
     spec,
 };
-use crate::tools::scan::{Scan, Snapshot as _, key_range, prefix_range};
+use crate::protocol::pb::mvccpb::KeyValue;
+use crate::protocol::space::readable;
+use crate::scan::{Scan, Snapshot as _, key_range, prefix_range};
 
 /// Rejects a namespace that is terminating in the cluster.
 pub(super) async fn reject_terminating(selection: &Selection, now: &View<'_>) -> Result<()> {

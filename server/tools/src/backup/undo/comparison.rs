@@ -16,11 +16,11 @@ use super::past::{Left, Past};
 use super::selection::merged;
 use super::view::{Lookup, View};
 use super::write::Outcome;
+use crate::backup::Result;
+use crate::diff::Change;
+use crate::kube::{Layout, Object, has_magic, is_opaque, unsafe_change};
 use crate::protocol::pb::mvccpb::KeyValue;
-use crate::tools::backup::Result;
-use crate::tools::diff::Change;
-use crate::tools::kube::{Layout, Object, has_magic, is_opaque, unsafe_change};
-use crate::tools::scan::Scan;
+use crate::scan::Scan;
 
 #[derive(Debug)]
 pub(super) struct Comparison {

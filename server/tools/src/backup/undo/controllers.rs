@@ -18,12 +18,12 @@ use tokio::time::Instant;
 
 use super::view::{View, is_denied};
 use super::write::transaction;
+use crate::backup::{BackupError, Result};
 use crate::client::Failover;
+use crate::diff::Change;
+use crate::kube::{Layout, Lease};
 use crate::protocol::pb::mvccpb::KeyValue;
-use crate::tools::backup::{BackupError, Result};
-use crate::tools::diff::Change;
-use crate::tools::kube::{Layout, Lease};
-use crate::tools::scan::{Snapshot as _, key_range};
+use crate::scan::{Snapshot as _, key_range};
 
 /// The prefix of a restore's holder identity.
 const HOLDER: &str = "keelson-restore_";

@@ -25,12 +25,12 @@ use super::history;
 use super::past::Past;
 use super::selection::Selection;
 use super::view::{Lookup, READS_MAX, USE_BACKUPS, View};
+use crate::backup::catalogue::Relative;
+use crate::backup::{BackupError, Catalogue, Result};
+use crate::kube::{Layout, Object, is_opaque};
 use crate::protocol::pb::mvccpb::KeyValue;
 use crate::protocol::space::readable;
-use crate::tools::backup::catalogue::Relative;
-use crate::tools::backup::{BackupError, Catalogue, Result};
-use crate::tools::kube::{Layout, Object, is_opaque};
-use crate::tools::scan::{Scan, Snapshot as _, is_one_key, key_range, prefix_range};
+use crate::scan::{Scan, Snapshot as _, is_one_key, key_range, prefix_range};
 
 /// How long before the last deletion under a prefix another one is undone with it.
 const WINDOW: Duration = Duration::from_secs(5 * 60);

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use super::comparison::Comparison;
 use super::options::Options;
 use super::view::View;
-use crate::tools::backup::Result;
-use crate::tools::kube::{Layout, encryption_key};
-use crate::tools::scan::{Scan, prefix_range};
+use crate::backup::Result;
+use crate::kube::{Layout, encryption_key};
+use crate::scan::{Scan, prefix_range};
 
 /// Returns warnings and objections about the encryption keys of the restored values. `is_recent`: the values
 /// come from the cluster's own history, whereas a backup may predate any number of key rotations.

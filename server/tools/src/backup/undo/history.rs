@@ -12,12 +12,12 @@ use raft::Deletion;
 use tonic::Status;
 
 use super::view::USE_BACKUPS;
+use crate::backup::{BackupError, Result};
 use crate::client::{Client, Failover};
 use crate::protocol::pb::etcdserverpb as pb;
 use crate::protocol::pb::etcdserverpb::watch_request::RequestUnion;
 use crate::protocol::pb::keelsonpb::{KeyHistoryRequest, KeyHistoryResponse};
-use crate::tools::backup::{BackupError, Result};
-use crate::tools::scan::{on_wire, prefix_range};
+use crate::scan::{on_wire, prefix_range};
 
 /// The interval of watch progress requests. They are repeated because etcd ignores them while a watch catches
 /// up.

@@ -15,7 +15,7 @@
 use std::collections::{HashMap, HashSet};
 
 use super::changes::Step;
-use crate::tools::kube::{DEFINITIONS, Layout};
+use crate::kube::{DEFINITIONS, Layout};
 
 /// The stages of a restore, in write order. They cover the dependencies that are not owner references.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

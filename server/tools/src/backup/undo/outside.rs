@@ -6,10 +6,10 @@ use std::collections::HashSet;
 
 use super::selection::Selection;
 use super::view::View;
-use crate::tools::backup::Result;
-use crate::tools::diff::{Change, compare};
-use crate::tools::kube::Object;
-use crate::tools::scan::{Snapshot as _, key_range, prefix_range, successor};
+use crate::backup::Result;
+use crate::diff::{Change, compare};
+use crate::kube::Object;
+use crate::scan::{Snapshot as _, key_range, prefix_range, successor};
 
 /// Resources that are not reported here: kube-apiserver recreates a Service's IPAddress, and a volume is
 /// reported with its claim.

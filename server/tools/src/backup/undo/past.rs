@@ -8,10 +8,10 @@ use engine::KeyRange;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::view::{READS_MAX, View};
+use crate::backup::{BackupError, Result};
 use crate::protocol::pb::mvccpb::KeyValue;
 use crate::protocol::space::readable;
-use crate::tools::backup::{BackupError, Result};
-use crate::tools::scan::{Snapshot, key_range};
+use crate::scan::{Snapshot, key_range};
 
 /// Maximum number of keys that a report lists as left deleted.
 const LISTED_MAX: usize = 20;

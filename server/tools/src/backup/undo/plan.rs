@@ -17,10 +17,10 @@ use super::source::{Point, Source};
 use super::verify::gone_again;
 use super::view::View;
 use super::write::{ExpiredKeys, Outcome, Writer};
+use crate::backup::{BackupError, Result};
 use crate::client::{Client, Failover};
-use crate::tools::backup::{BackupError, Result};
-use crate::tools::diff::Change;
-use crate::tools::scan::{Snapshot as _, key_range};
+use crate::diff::Change;
+use crate::scan::{Snapshot as _, key_range};
 
 /// The time that controllers get to see earlier writes; the store cannot observe their caches. `order` says
 /// where it is needed.
@@ -30,7 +30,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The phase that a restore has reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Phase {
+pub(crate) enum Phase {
     /// No selected key has been written.
     Preparing,
     /// Some keys may have been written.
@@ -42,11 +42,11 @@ pub enum Phase {
 /// Why a restore failed, and when.
 #[derive(Debug, thiserror::Error)]
 #[error("{error}")]
-pub struct ApplyError {
+pub(crate) struct ApplyError {
     /// The cause.
-    pub error: BackupError,
+    pub(crate) error: BackupError,
     /// The phase in which it failed.
-    pub phase: Phase,
+    pub(crate) phase: Phase,
 }
 
 /// The writes that return a selection to an earlier state.
@@ -126,20 +126,20 @@ impl Plan {
 
     /// The revision that the values come from; `None` if deleted keys or namespaces each have their own.
     #[must_use]
-    pub fn revision(&self) -> Option<i64> {
+    pub(crate) fn revision(&self) -> Option<i64> {
         self.revision
     }
 
     /// One warning for each thing that the restore cannot bring back, and for its effect on
     /// kube-controller-manager.
     #[must_use]
-    pub fn warnings(&self) -> &[String] {
+    pub(crate) fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
     /// The reasons why [`Plan::apply`] would fail without writing anything, each with its remedy.
     #[must_use]
-    pub fn objections(&self) -> &[String] {
+    pub(crate) fn objections(&self) -> &[String] {
         &self.objections
     }
 
@@ -179,7 +179,7 @@ impl Plan {
     ///
     /// # Errors
     /// As [`Plan::apply`], and if it is interrupted.
-    pub async fn apply_until(
+    pub(crate) async fn apply_until(
         mut self,
         expired_keys: ExpiredKeys,
         each: &mut dyn FnMut(&Change),

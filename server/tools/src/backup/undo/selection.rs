@@ -8,10 +8,10 @@ use engine::KeyRange;
 use sorted::DynSort as _;
 
 use super::view::View;
+use crate::backup::Result;
+use crate::kube::Layout;
 use crate::protocol::space::readable;
-use crate::tools::backup::Result;
-use crate::tools::kube::Layout;
-use crate::tools::scan::{Snapshot as _, key_range, prefix_range, successor};
+use crate::scan::{Snapshot as _, key_range, prefix_range, successor};
 
 /// A union of prefixes, exact keys and Kubernetes namespaces, which may overlap. The default is empty.
 #[derive(Debug, Clone, Default)]
@@ -35,7 +35,7 @@ impl Selection {
 
     /// Adds one key.
     #[must_use]
-    pub fn key(mut self, key: &[u8]) -> Selection {
+    pub(crate) fn key(mut self, key: &[u8]) -> Selection {
         self.explicit.push(key_range(key));
         self.labels.push(format!("key \"{}\"", readable(key.escape_ascii())));
         self
@@ -43,7 +43,7 @@ impl Selection {
 
     /// Adds a Namespace and all objects in it, including custom resources.
     #[must_use]
-    pub fn namespace(mut self, name: &str) -> Selection {
+    pub(crate) fn namespace(mut self, name: &str) -> Selection {
         self.namespaces.push(name.to_owned());
         self
     }
@@ -51,13 +51,13 @@ impl Selection {
     /// Sets kube-apiserver's `--etcd-prefix`. By default namespaces are selected under `/registry`, and a
     /// restore of other keys takes the prefix from the objects that it finds.
     #[must_use]
-    pub fn etcd_prefix(self, prefix: &str) -> Selection {
+    pub(crate) fn etcd_prefix(self, prefix: &str) -> Selection {
         Selection { layout: Layout::new(prefix), ..self }
     }
 
     /// The Kubernetes resource of a key, such as `widgets.example.com`.
     #[must_use]
-    pub fn resource(&self, key: &[u8]) -> Option<String> {
+    pub(crate) fn resource(&self, key: &[u8]) -> Option<String> {
         self.layout.resource_name(key)
     }
 

@@ -10,11 +10,11 @@ use super::history;
 use super::past::Past;
 use super::selection::{Selection, merged};
 use super::view::View;
+use crate::backup::{At, BackupError, Catalogue, Result};
 use crate::client::{Client, Failover};
-use crate::tools::backup::{At, BackupError, Catalogue, Result};
-use crate::tools::diff::{Change, Counts, compare};
-use crate::tools::kube::DEFINITIONS;
-use crate::tools::scan::{Scan, Snapshot as _, key_range, prefix_range};
+use crate::diff::{Change, Counts, compare};
+use crate::kube::DEFINITIONS;
+use crate::scan::{Scan, Snapshot as _, key_range, prefix_range};
 
 /// A point in the past. A restore changes keys that exist only with [`Point::At`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl<'a> Source<'a> {
     ///
     /// # Errors
     /// [`BackupError::NotThere`] if the source lacks a point; others if it cannot be read.
-    pub async fn diff(
+    pub(crate) async fn diff(
         &self,
         selection: &Selection,
         (from, to): (&Point, At),

@@ -8,8 +8,8 @@ use super::changes::{Action, Step};
 use super::comparison::Comparison;
 use super::view::{Lookup, View};
 use super::write::Outcome;
-use crate::tools::backup::Result;
-use crate::tools::kube::Object;
+use crate::backup::Result;
+use crate::kube::Object;
 
 /// Returns the keys of restored objects that are now missing, terminating, or were created again after
 /// `revision`, at which the restore's writes were complete.

@@ -5,10 +5,10 @@ use std::rc::Rc;
 use engine::KeyRange;
 use raft::Archive;
 
+use crate::backup::{BackupError, Result};
 use crate::client::{ClientError, Failover};
 use crate::protocol::pb::mvccpb::KeyValue;
-use crate::tools::backup::{BackupError, Result};
-use crate::tools::scan::{Live, Scan, Snapshot};
+use crate::scan::{Live, Scan, Snapshot};
 
 pub(super) const USE_BACKUPS: &str = "use a backup, with --from DIR";
 /// Maximum number of concurrent reads of single keys.
@@ -64,7 +64,7 @@ impl Snapshot for View<'_> {
         match self {
             View::Live(live) => live.page(range, limit).await.map_err(|error| explain(error, live.revision)),
             View::Backup(archive, revision) => match archive.keys(range, *revision, limit) {
-                Ok(found) => Ok(found.into_iter().map(crate::api::pair).collect()),
+                Ok(found) => Ok(found.into_iter().map(crate::protocol::translate::pair).collect()),
                 Err(error) => Err(BackupError::NotThere(error.to_string())),
             },
         }

@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::backup::Result;
 use crate::client::Failover;
+use crate::diff::{Change, Counts};
 use crate::protocol::pb::etcdserverpb as pb;
 use crate::protocol::pb::etcdserverpb::request_op::Request;
 use crate::protocol::pb::etcdserverpb::response_op::Response;
-use crate::tools::backup::Result;
-use crate::tools::diff::{Change, Counts};
 
 /// Maximum number of keys in a transaction. `TXN_BYTES` also limits a transaction with several keys. By
 /// default, a server accepts 128 operations and 1.5 MiB.

@@ -5,7 +5,8 @@ use std::str::FromStr;
 
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
-use server::config::{parse_duration, parse_size};
+
+use crate::config::{parse_duration, parse_size};
 
 /// A size in bytes.
 #[derive(Debug, Clone, Copy, Serialize)]

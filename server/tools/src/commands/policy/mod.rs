@@ -13,14 +13,14 @@ use clap::{Parser, Subcommand};
 use raft::FormatVersion;
 use raft::policy::{Method, Policy};
 use serde_json::json;
-use server::client::{Client, ClientError, interval, policy_request};
-use server::pb::keelsonpb::{PolicyGetRequest, PolicySetRequest, QuotaUsage, VersionListRequest};
 use tonic::{Code, Status};
 
 use super::document::{from_json, read, text, to_json};
 use super::flags::{StoreFlags, parse};
 use super::table::table;
 use super::{Failure, block_on, bytes, output};
+use crate::client::{Client, ClientError, interval, policy_request};
+use crate::protocol::pb::keelsonpb::{PolicyGetRequest, PolicySetRequest, QuotaUsage, VersionListRequest};
 use review::Usage;
 
 /// Show or change request classes, rate limits and quotas by prefix

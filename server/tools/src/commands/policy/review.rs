@@ -1,9 +1,9 @@
 //! Warns of likely mistakes in a new admission policy, and compares each quota's usage with its limits.
 
 use raft::policy::{Class, Method, Policy, Quota};
-use server::pb::keelsonpb::QuotaUsage;
 
 use crate::commands::document::text::quoted;
+use crate::protocol::pb::keelsonpb::QuotaUsage;
 
 /// The key prefix of Kubernetes' node heartbeats and leader elections.
 const LEASES: &str = "/registry/leases/";
@@ -105,7 +105,7 @@ pub(super) fn warnings(policy: &Policy, counted: &[QuotaUsage]) -> Vec<String> {
 
 /// Whether writes to [`LEASES`] get the class `system`, for at least one user.
 fn protects_heartbeats(policy: &Policy) -> bool {
-    let (key, end) = server::client::interval(LEASES.as_bytes());
+    let (key, end) = crate::client::interval(LEASES.as_bytes());
     let users = policy.rules.iter().filter(|rule| rule.class == Class::System).flat_map(|rule| &rule.users);
     let is_system = |user| policy.classify(Method::Write, &[(&key, &end)], user).0 == Class::System;
     users.map(|user| Some(user.as_str())).chain([None]).any(is_system)

@@ -12,15 +12,15 @@ mod report;
 use std::ffi::OsString;
 
 use clap::{Parser, Subcommand};
-use server::client::rpc::keelsonpb::groups_client::GroupsClient;
-use server::client::{Client, ClientError, Connection};
-use server::pb::keelsonpb::{
-    RangeListRequest, RangeMergeRequest, RangePlanRequest, RangeSplitRequest, RangeStatsRequest,
-};
 use tonic::{Code, Response, Status};
 
 use super::flags::{StoreFlags, parse};
 use super::{Failure, block_on, endpoints, output};
+use crate::client::rpc::keelsonpb::groups_client::GroupsClient;
+use crate::client::{Client, ClientError, Connection};
+use crate::protocol::pb::keelsonpb::{
+    RangeListRequest, RangeMergeRequest, RangePlanRequest, RangeSplitRequest, RangeStatsRequest,
+};
 
 const OLD_MEMBER: &str = "the endpoint does not support cluster version 3; use an upgraded member";
 

@@ -1,12 +1,13 @@
 //! `keelson ranges move`: moves a key range to another raft group. A move within a replica set is complete
 //! when the request returns. A move to another set continues in the background.
 
-use server::client::{Client, ClientOptions};
-use server::pb::keelsonpb::{OwnedRange, RangeListRequest, RangeMove, RangeMoveRequest, SetListResponse};
-
 use super::received;
+use crate::client::{Client, ClientOptions};
 use crate::commands::sets::follow;
 use crate::commands::{Failure, output};
+use crate::protocol::pb::keelsonpb::{
+    OwnedRange, RangeListRequest, RangeMove, RangeMoveRequest, SetListResponse,
+};
 
 /// Moves the range of `key` to `group`; returns all ranges.
 pub(super) async fn run(

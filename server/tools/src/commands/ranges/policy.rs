@@ -6,11 +6,11 @@ use clap::{ArgGroup, Args, Subcommand};
 use raft::ranges::RangePolicy;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
-use server::pb::keelsonpb::{RangePolicyGetRequest, RangePolicySetRequest};
 
 use super::{Flags, call, file};
 use crate::commands::Failure;
 use crate::commands::document::{self, Seconds, Size, from_json, text, to_json};
+use crate::protocol::pb::keelsonpb::{RangePolicyGetRequest, RangePolicySetRequest};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Action {

@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use server::pb::keelsonpb::{MeasuredRange, OwnedRange, RangePlanResponse, RangeStatsResponse};
-use server::space::readable;
 
 use crate::commands::bytes;
 use crate::commands::table::table;
+use crate::protocol::pb::keelsonpb::{MeasuredRange, OwnedRange, RangePlanResponse, RangeStatsResponse};
+use crate::protocol::space::readable;
 
 /// Formats the ranges with the groups that own them.
 pub(super) fn owners(ranges: &[OwnedRange], as_json: bool) -> String {

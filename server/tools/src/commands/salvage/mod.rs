@@ -7,14 +7,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
-use server::config::Invocation;
-use server::salvage::SalvageOptions;
-use server::serve::Settings;
 
 use super::bump::ClusterBumpFlags;
 use super::flags::parse_own;
 use super::progress::{Progress, Unit};
 use super::{Failure, output};
+use crate::config::Invocation;
+use crate::salvage::SalvageOptions;
+use crate::settings::Settings;
 
 /// The exit code if the new directory was written, but lacks data.
 const INCOMPLETE: u8 = 3;
@@ -68,7 +68,7 @@ pub(super) fn run(words: &[OsString]) -> Result<ExitCode, Failure> {
     let options = SalvageOptions { diverged, bump: bump.bump(&settings)?, allows_no_auth: allow_no_auth };
     let mut progress = Progress::new();
     let mut written = |keys| progress.tell("writing keys", keys, Unit::Count(0));
-    let salvaged = server::salvage::run(&from, &settings, options, &mut written);
+    let salvaged = crate::salvage::run(&from, &settings, options, &mut written);
     drop(progress);
     let salvaged = salvaged.map_err(|error| Failure::failed(&error))?;
     let text = if json {

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use engine::KeyRange;
 use raft::Salvaged;
 use serde_json::json;
-use server::space::readable;
+
+use crate::protocol::space::readable;
 
 /// Formats the salvage report. The long lists come first, so that the causes and the summary stay on the
 /// screen.

@@ -4,12 +4,12 @@
 use std::str::FromStr;
 
 use serde_json::json;
-use server::config::Url;
-use server::pb::etcdserverpb::Member;
-use server::pb::keelsonpb::{NewMember, SetAddResponse, SetListResponse};
 use sorted::VecSet;
 
 use crate::commands::Failure;
+use crate::config::Url;
+use crate::protocol::pb::etcdserverpb::Member;
+use crate::protocol::pb::keelsonpb::{NewMember, SetAddResponse, SetListResponse};
 
 /// A member on the command line: `NAME=PEER_URL[,PEER_URL...]`.
 #[derive(Debug, Clone)]

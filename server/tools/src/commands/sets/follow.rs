@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use server::client::{Client, ClientError, ClientOptions};
-use server::pb::keelsonpb::{OwnedRange, RangeMove, SetListRequest, SetListResponse};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
 use super::report;
+use crate::client::{Client, ClientError, ClientOptions};
 use crate::commands::{Failure, output};
+use crate::protocol::pb::keelsonpb::{OwnedRange, RangeMove, SetListRequest, SetListResponse};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Minimum time between two progress lines.

@@ -12,16 +12,16 @@ use std::ffi::OsString;
 
 use clap::{Parser, Subcommand};
 use serde_json::json;
-use server::client::Client;
-use server::config::parse_size;
-use server::pb::keelsonpb::{
-    MoveCancelRequest, MovePaceRequest, RangeListRequest, SetAddRequest, SetDrainRequest, SetGroupAddRequest,
-    SetListRequest, SetListResponse, SetMemberAddRequest, SetRemoveRequest,
-};
 use tonic::{Code, Response, Status};
 
 use super::flags::{StoreFlags, parse};
 use super::{Failure, block_on, output};
+use crate::client::Client;
+use crate::config::parse_size;
+use crate::protocol::pb::keelsonpb::{
+    MoveCancelRequest, MovePaceRequest, RangeListRequest, SetAddRequest, SetDrainRequest, SetGroupAddRequest,
+    SetListRequest, SetListResponse, SetMemberAddRequest, SetRemoveRequest,
+};
 use add::Named;
 
 /// Show the replica sets; add, drain or remove one; follow and control the moves of ranges between them
@@ -211,6 +211,6 @@ fn received<T>(response: Result<Response<T>, Status>) -> Result<T, Failure> {
         Err(status) if status.code() == Code::Unimplemented => Err(Failure::failed(
             &"the endpoint knows no replica sets: it is an etcd, or a Keelson without support for cluster version 3; use an upgraded member",
         )),
-        Err(status) => Err(server::client::ClientError::from(status).into()),
+        Err(status) => Err(crate::client::ClientError::from(status).into()),
     }
 }

@@ -3,12 +3,12 @@
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use server::pb::etcdserverpb::Member;
-use server::pb::keelsonpb::{RangeMove, ReplicaSet, SetFigures, SetListResponse};
-use server::space::readable;
 
 use crate::commands::bytes;
 use crate::commands::table::table;
+use crate::protocol::pb::etcdserverpb::Member;
+use crate::protocol::pb::keelsonpb::{RangeMove, ReplicaSet, SetFigures, SetListResponse};
+use crate::protocol::space::readable;
 
 /// Formats the replica sets. `has_figures` says that statistics were requested, so a set without them is
 /// shown as unavailable.

@@ -12,12 +12,12 @@ use bytes::Bytes;
 use clap::{Parser, ValueEnum, value_parser};
 use console::Term;
 use raft::activity::{DEPTH_MAX, KEY_BYTES_MAX, Query, ROWS_MAX, Report};
-use server::client::{Client, ClientError, ClientOptions};
-use server::pb::keelsonpb::{TopRequest, top_request};
 use tonic::{Code, Status};
 
 use super::flags::{StoreFlags, parse};
 use super::{Failure, output, space};
+use crate::client::{Client, ClientError, ClientOptions};
+use crate::protocol::pb::keelsonpb::{TopRequest, top_request};
 
 /// The timeout of a report request. The serving member itself waits up to 2 s for its peers.
 const TIMEOUT: Duration = Duration::from_secs(10);

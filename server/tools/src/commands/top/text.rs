@@ -2,10 +2,10 @@
 //! terminal truncates them and not the figures.
 
 use raft::activity::{ClientName, ROWS_MAX, Rates, Report, SlowRequest, WatcherLag};
-use server::space::readable;
 
 use crate::commands::bytes;
 use crate::commands::space::NO_SLASH;
+use crate::protocol::space::readable;
 
 const TABLES: u32 = 6;
 /// Number of screen lines that are not table rows: the summary, a blank line and a header per table, and the

@@ -68,7 +68,7 @@ fn only_invalid_authorities_change_however_they_are_framed_or_mutated() {
         }
         seeds.push(sent);
     }
-    crate::util::mutate::run(2000, &seeds, |sent| {
+    crate::mutate::run(2000, &seeds, |sent| {
         let whole = filtered(sent, 4096);
         assert_eq!(filtered(sent, 3), whole);
         whole.is_some()
