@@ -27,7 +27,7 @@ use common::topology::{Topology, allow_large_requests, topology};
 use common::{Connection, Running, page, served_with, settings, soon, until};
 use futures_util::{StreamExt as _, stream};
 use pb::request_op::Request::{RequestDeleteRange, RequestPut, RequestRange};
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
 use tonic::Streaming;
 
 /// With groups or sets, neighbouring prefixes have different owners.

@@ -8,7 +8,7 @@ use common::clients::etcdserverpb::kv_client::KvClient;
 use common::kv::{deletion, open_watch, watch_of};
 use common::{Connection, resident_bytes, served, soon};
 use http_body_util::BodyExt as _;
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::etcdserverpb as pb;
 use tonic::body::Body;
 use tower::Service as _;
 

@@ -12,7 +12,7 @@ use common::{Connection, page, resident_bytes, served, soon};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use prost::Message;
-use server::pb::etcdserverpb::{self as pb, request_op};
+use server_base::protocol::pb::etcdserverpb::{self as pb, request_op};
 use tokio_stream::StreamExt as _;
 use tonic::Status;
 use tonic::body::Body;

@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use server::pb::etcdserverpb::{LeaseKeepAliveRequest, TxnRequest, WatchRequest, WatchResponse};
+use server_base::protocol::pb::etcdserverpb::{
+    LeaseKeepAliveRequest, TxnRequest, WatchRequest, WatchResponse,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -250,7 +252,7 @@ fn endless_resets_harm_nobody_else() {
 fn an_interrupted_range_completes_its_message_before_the_status() {
     use http_body_util::{BodyExt as _, Full};
     use prost::Message as _;
-    use server::pb::etcdserverpb::{CompactionRequest, RangeResponse};
+    use server_base::protocol::pb::etcdserverpb::{CompactionRequest, RangeResponse};
     use tower::ServiceExt as _;
 
     const KEYS: usize = 1500;

@@ -1,8 +1,8 @@
 //! Users and their tokens.
 
 use bytes::Bytes;
-use server::pb::authpb::{Permission, permission};
-use server::pb::etcdserverpb as pb;
+use server_base::protocol::pb::authpb::{Permission, permission};
+use server_base::protocol::pb::etcdserverpb as pb;
 use tonic::Request;
 
 use super::clients::etcdserverpb::auth_client::AuthClient;

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use futures_util::{StreamExt as _, stream};
-use server::client::Client;
-use server::pb::etcdserverpb::{self as pb, PutRequest, PutResponse, RequestOp, request_op};
+use server_base::client::Client;
+use server_base::protocol::pb::etcdserverpb::{self as pb, PutRequest, PutResponse, RequestOp, request_op};
 use tonic::transport::Channel;
 use tonic::{Response, Result, Streaming};
 

@@ -1,6 +1,6 @@
 //! Every member counts the work that it applies, whichever member received the request.
 
-use server::pb::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest};
+use server_base::protocol::pb::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest};
 
 use crate::common::hosts::Hosts;
 use crate::common::kv::put_leased;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use server::pb::etcdserverpb::{
+use server_base::protocol::pb::etcdserverpb::{
     AuthenticateRequest, MemberAddRequest, MemberListRequest, MemberRemoveRequest,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

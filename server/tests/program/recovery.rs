@@ -1,6 +1,6 @@
 //! Three processes that are stopped or killed, of which one comes back alone.
 
-use server::pb::etcdserverpb::{RangeRequest, SnapshotRequest};
+use server_base::protocol::pb::etcdserverpb::{RangeRequest, SnapshotRequest};
 use tonic::Code;
 
 use crate::common::auth::enable_auth;

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use server::pb::etcdserverpb::{AuthRoleAddRequest, CompactionRequest, DefragmentRequest};
+use server_base::protocol::pb::etcdserverpb::{AuthRoleAddRequest, CompactionRequest, DefragmentRequest};
 
 use crate::common::auth::enable_auth;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;

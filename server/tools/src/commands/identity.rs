@@ -1,0 +1,34 @@
+//! Defines the flag `--identity`, and loads the private keys that it names to decrypt backups.
+
+use std::path::{Path, PathBuf};
+
+use super::Failure;
+use crate::backup::{Catalogue, Identities};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct IdentityFlags {
+    /// File with the private key of encrypted backups, as age-keygen writes it; repeatable
+    #[arg(long, value_name = "FILE")]
+    identity: Vec<PathBuf>,
+}
+
+impl IdentityFlags {
+    /// Opens backups for reading.
+    pub(super) fn open(&self, location: &Path) -> Result<Catalogue, Failure> {
+        let failed = |error| Failure::failed(&error);
+        let catalogue = Catalogue::open_read_only(location).map_err(failed)?;
+        if self.identity.is_empty() {
+            return Ok(catalogue);
+        }
+        Ok(catalogue.with_identities(Identities::load(&self.identity).map_err(failed)?))
+    }
+
+    /// Fails with `reason` if `--identity` is set. For modes of a command that would ignore the flag.
+    pub(super) fn reject(&self, reason: &str) -> Result<(), Failure> {
+        if self.identity.is_empty() {
+            Ok(())
+        } else {
+            Err(Failure { text: format!("keelson: --identity {reason}"), code: 2 })
+        }
+    }
+}
