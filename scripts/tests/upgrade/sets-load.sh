@@ -8,7 +8,7 @@ LEASED_KEYS=(YWwv a2wv emwv)
 # kq/
 QUOTA_PREFIX=a3Ev
 
-admin() { "$NEW" "$@" --endpoints "$(client 1)"; }
+admin() { "${ADMIN:-$NEW}" "$@" --endpoints "$(client 1)"; }
 
 start_sets_load() {
   local key

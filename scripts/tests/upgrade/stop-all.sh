@@ -42,6 +42,7 @@ interrupt_a_copy() {
 
 for LAYOUT in $LAYOUTS; do
   begin_layout
+  ADMIN=$OLD
   if has_sets; then HOLD=3; else HOLD=2; fi
   for member in "${VOTERS[@]}"; do start "$member" "$OLD" "$HOLD"; done
   for member in "${VOTERS[@]}"; do ready "$member"; done
@@ -54,6 +55,7 @@ for LAYOUT in $LAYOUTS; do
   interrupt_a_copy
   for member in "${!MEMBERS[@]}"; do stop "$member" KILL; done
   rmdir "$DIR/m2/IDENTITY.new"
+  ADMIN=$NEW
 
   : >"$DIR/m1.log"
   for member in "${VOTERS[@]}"; do
