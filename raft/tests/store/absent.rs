@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use engine::disk::{Disk as _, MemoryDisk};
-use raft::request::Range;
 use tokio::time::{sleep, timeout};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::division::{spread, three};
-use crate::harness::{bytes, put};
+use crate::harness::{eventually, put, range};
 
 /// The log retained for absent members: about three segments.
 const KEPT_BYTES: u64 = 200_000;
@@ -33,7 +32,7 @@ async fn start(kept_bytes: [u64; 3]) -> Cluster {
 /// Takes member 3 down, once its group is led by `successor`.
 async fn lose_third(cluster: &mut Cluster, successor: u64) {
     cluster.store(1).group_lead(2, successor).await.expect("it is a voter");
-    until("group 2 has another leader", || {
+    eventually("group 2 has another leader", || {
         cluster.store(3).groups().expect("they are known")[2].leader == successor
     })
     .await;
@@ -50,15 +49,6 @@ async fn load(cluster: &Cluster, prefixes: &[&str]) {
     }
     cluster.store(1).compact(cluster.store(1).revision()).await.expect("compacted");
     sleep(Duration::from_secs(2)).await;
-}
-
-async fn until(what: &str, holds: impl Fn() -> bool) {
-    let held = async {
-        while !holds() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(DEADLINE, held).await.unwrap_or_else(|_| panic!("not in time: {what}"));
 }
 
 /// Raft index of the last purged entry and of the last entry of each group, on a member.
@@ -80,8 +70,7 @@ fn disk_bytes(disk: &MemoryDisk) -> u64 {
 /// Lets member 3 start on its new store; it must then have what member 1 has, and form a quorum with it in
 /// every group.
 async fn comes_back(cluster: &mut Cluster) {
-    cluster.open(3).await;
-    cluster.joined(3).await;
+    cluster.serve(3).await;
     if cluster.servers[1].is_some() {
         cluster.kill(2).await;
     }
@@ -89,7 +78,7 @@ async fn comes_back(cluster: &mut Cluster) {
         let written = async { while cluster.store(3).put(put(key, "v")).await.is_err() {} };
         timeout(DEADLINE, written).await.expect("the group has a quorum");
     }
-    let all = || Range { key: bytes("a"), range_end: bytes("z"), ..Range::default() };
+    let all = || range("a", "z");
     let found = cluster.store(3).range(all()).await.expect("read");
     assert_eq!(found, cluster.store(1).range(all()).await.expect("read"));
     assert_eq!(cluster.disks[2].file_bytes("REBUILD"), None);
@@ -146,7 +135,7 @@ async fn a_member_that_waits_at_a_cut_of_purged_entries_gets_a_new_store() {
     cluster.network.hold(2, 3, true);
     cluster.open(3).await;
     let ends = bounds(&cluster, 1);
-    until("it has the home log", || bounds(&cluster, 3)[0].1 >= ends[0].1).await;
+    eventually("it has the home log", || bounds(&cluster, 3)[0].1 >= ends[0].1).await;
     assert!(cluster.store(3).revision() < cluster.store(1).revision(), "it waits at a cut");
     cluster.network.hold(2, 3, false);
     cluster.give_up(3).await;
@@ -165,7 +154,7 @@ async fn behind_at_home_and_ahead_in_group_1() -> Cluster {
     cluster.network.hold(1, 3, true);
     cluster.open(3).await;
     assert_eq!(is_purged_past(&cluster, bounds(&cluster, 3)), [true, false, false]);
-    until("it has group 1's log", || bounds(&cluster, 3)[1].1 == bounds(&cluster, 2)[1].1).await;
+    eventually("it has group 1's log", || bounds(&cluster, 3)[1].1 == bounds(&cluster, 2)[1].1).await;
     cluster.kill(1).await;
     cluster.network.hold(1, 3, false);
     let before = bounds(&cluster, 3)[1].1;

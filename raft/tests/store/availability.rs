@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use raft::Error;
-use raft::request::Range;
 use tokio::time::{sleep, timeout};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, division, put};
+use crate::harness::{division, put, range};
 
 const ELECTION: Duration = Duration::from_secs(1);
 
@@ -24,13 +23,7 @@ fn followers(leader: u64) -> [u64; 4] {
 #[tokio::test(start_paused = true)]
 async fn a_majority_replaces_a_leader_that_reaches_only_one_of_them() {
     for (group, key) in [(0, "a"), (1, "b")] {
-        let mut cluster = Cluster::divided(5, &division::three());
-        for id in 1..=5 {
-            cluster.open(id).await;
-        }
-        for id in 1..=5 {
-            cluster.joined(id).await;
-        }
+        let mut cluster = Cluster::divided(5, &division::three()).started().await;
         division::spread(&cluster).await;
         let leader = group + 1;
         cluster.server(leader).put(key, "before").await;
@@ -43,7 +36,7 @@ async fn a_majority_replaces_a_leader_that_reaches_only_one_of_them() {
         let store = cluster.store(leader).clone();
         let reads = tokio::spawn(async move {
             loop {
-                _ = store.range(Range { key: bytes(key), ..Range::default() }).await;
+                _ = store.range(range(key, "")).await;
                 sleep(ELECTION / 10).await;
             }
         });
@@ -116,8 +109,7 @@ async fn a_leader_returns_after_a_failed_transfer_if_no_other_member_can_win() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_with_a_stalled_disk_has_a_leader_until_it_is_isolated() {
     let cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let stalled = leader % 3 + 1;
+    let [leader, stalled, _] = cluster.roles().await;
     cluster.server(stalled).syncs.send_replace(false);
     for second in 0..30 {
         cluster.server(leader).put("k", "v").await;

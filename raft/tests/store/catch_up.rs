@@ -58,8 +58,7 @@ async fn a_follower_or_learner_behind_a_slow_link_catches_up() {
     // Wait until all members count as healthy.
     sleep(Duration::from_secs(6)).await;
     let learner = cluster.add(true).await.expect("added");
-    cluster.join(learner).await;
-    cluster.joined(learner).await;
+    cluster.join_and_serve(learner).await;
     for slow in [learner, leader % 3 + 1] {
         assert_waits_for_link(&cluster, leader, slow, "a").await;
     }
@@ -74,8 +73,7 @@ async fn a_member_catches_up_with_other_groups_and_sets() {
 #[tokio::test(start_paused = true)]
 async fn an_election_is_waited_for() {
     let mut cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let slow = leader % 3 + 1;
+    let [leader, slow, _] = cluster.roles().await;
     cluster.network.hold(leader, slow, true);
     let revision = cluster.server(leader).put("a", "v").await;
     cluster.kill(leader).await;
@@ -85,8 +83,7 @@ async fn an_election_is_waited_for() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_cannot_catch_up_with_a_quorum_gives_no_copy() {
     let cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let slow = leader % 3 + 1;
+    let [leader, slow, _] = cluster.roles().await;
     cluster.server(slow).syncs.send_replace(false);
     let revision = cluster.server(leader).put("a", "v").await;
     assert_eq!(copies(cluster.store(slow)).await, [Err(Error::Timeout), Err(Error::Timeout)]);
@@ -107,8 +104,7 @@ async fn a_member_with_a_full_disk_gives_a_snapshot_only_without_a_quorum() {
     sleep(LAG).await;
     cluster.server(1).put("a", "w").await;
     assert_eq!(copies(cluster.store(3)).await, [Err(Error::DiskFull), Err(Error::DiskFull)]);
-    cluster.kill(1).await;
-    cluster.kill(2).await;
+    cluster.kill_all([1, 2]).await;
     assert_eq!(cluster.store(3).whole_read().await.expect("a snapshot").history.revision(), revision);
 }
 
@@ -138,8 +134,7 @@ async fn the_last_member_of_a_set_gives_a_snapshot_although_the_home_group_is_ah
     hold_all_to(&cluster, 6, true);
     sleep(LAG).await;
     cluster.server(4).put("x", "w").await;
-    cluster.kill(4).await;
-    cluster.kill(5).await;
+    cluster.kill_all([4, 5]).await;
     (1..=3).for_each(|from| cluster.network.hold(from, 6, false));
     sleep(LAG).await;
     let snapshot = timeout(DEADLINE, cluster.store(6).whole_read()).await.expect("bounded");

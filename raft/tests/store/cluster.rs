@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use raft::Error;
 use raft::request::{Alarm, AlarmKind, LeaseGrant, Put, Range};
-use raft::{Error, WatchCreate};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, events, next, put, wait_while};
+use crate::harness::{bytes, events, next, put, range, wait_while, watch};
 
 #[tokio::test(start_paused = true)]
 async fn what_is_written_at_one_member_is_read_at_all() {
@@ -22,7 +22,7 @@ async fn what_is_written_at_one_member_is_read_at_all() {
                 "at {reader}"
             );
         }
-        let request = Range { key: bytes("a"), serializable: true, ..Range::default() };
+        let request = Range { serializable: true, ..range("a", "") };
         let own = cluster.store(id).range(request).await.expect("range").revision;
         assert!(own >= revision, "whoever wrote can read it there without asking");
     }
@@ -39,8 +39,7 @@ async fn they_go_on_without_a_leader_that_was_killed() {
     let mut revision = cluster.server(1).put("a", "0").await;
     // Many rounds, to expose repeated split votes between the two survivors.
     for round in 0..50 {
-        let leader = cluster.leader().await;
-        let other = leader % 3 + 1;
+        let [leader, other, _] = cluster.roles().await;
         cluster.kill(leader).await;
         let began = tokio::time::Instant::now();
         // A write that was under way might have an unknown outcome; this one begins afterwards.
@@ -54,8 +53,7 @@ async fn they_go_on_without_a_leader_that_was_killed() {
         assert!(next > revision, "round {round}: {next} after {revision}");
         assert!(began.elapsed() < Duration::from_secs(2), "round {round}: it took {:?}", began.elapsed());
         revision = next;
-        cluster.open(leader).await;
-        cluster.joined(leader).await;
+        cluster.serve(leader).await;
         let pair = cluster.server(leader).get("a", 0).await.expect("there");
         assert_eq!(pair.mod_revision, revision, "round {round}: who comes back catches up");
     }
@@ -77,10 +75,9 @@ async fn a_new_leader_says_at_once_that_it_leads() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_at_a_follower_sees_every_change_once() {
     let cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let follower = leader % 3 + 1;
+    let [leader, follower, _] = cluster.roles().await;
     let mut stream = cluster.store(follower).watch_stream();
-    stream.create(WatchCreate { key: bytes("k"), ..WatchCreate::default() });
+    stream.create(watch("k", "", 0));
     next(&mut stream).await;
     let mut seen = Vec::new();
     for n in 0..20 {
@@ -99,8 +96,7 @@ async fn a_watch_at_a_follower_sees_every_change_once() {
 #[tokio::test(start_paused = true)]
 async fn leases_live_on_when_the_leader_dies() {
     let mut cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let follower = leader % 3 + 1;
+    let [leader, follower, _] = cluster.roles().await;
     let store = cluster.store(follower).clone();
     let id = store.lease_grant(LeaseGrant { id: 5, ttl_seconds: 10 }).await.expect("grant").answer.id;
     store.put(Put { lease: id, ..put("a", "v") }).await.expect("put");
@@ -135,13 +131,10 @@ async fn a_leader_that_was_cut_off_ends_no_lease_when_it_comes_back() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_catches_up_however_long_it_was_away() {
     let mut cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let away = leader % 3 + 1;
+    let [leader, away, _] = cluster.roles().await;
     cluster.kill(away).await;
     // Write enough to cause flushes, seal segments, and exceed the in-memory tail of the log.
-    for n in 0..1_500 {
-        cluster.server(leader).put(&format!("k{}", n % 50), &"v".repeat(1_000)).await;
-    }
+    cluster.server(leader).fill((0..1_500).map(|n| format!("k{}", n % 50)), &"v".repeat(1_000)).await;
     let released = || cluster.store(leader).engine().stats().segments_released;
     cluster.store(leader).compact(cluster.store(leader).revision()).await.expect("compact");
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -149,8 +142,7 @@ async fn a_follower_catches_up_however_long_it_was_away() {
     let status = cluster.store(leader).status();
     assert!(status.log_held_bytes > 1_000_000, "{status:?}");
     assert!(status.db_size < 300_000, "fifty keys of a thousand bytes, and some segments: {status:?}");
-    cluster.open(away).await;
-    cluster.joined(away).await;
+    cluster.serve(away).await;
     let last = cluster.server(away).get("k49", 0).await.expect("there");
     assert_eq!(last.mod_revision, cluster.store(leader).revision());
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -165,14 +157,11 @@ async fn a_follower_catches_up_however_long_it_was_away() {
 #[tokio::test(start_paused = true)]
 async fn nobody_waits_for_the_disk_while_a_follower_catches_up() {
     let mut cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let away = leader % 3 + 1;
+    let [leader, away, _] = cluster.roles().await;
     cluster.kill(away).await;
     // Stall the leader's disk reads. Only the lagging follower should have to wait for them.
     cluster.server(leader).disk_reads.send_replace(false);
-    for n in 0..200 {
-        cluster.server(leader).put(&format!("k{n}"), &"v".repeat(1_000)).await;
-    }
+    cluster.server(leader).fill((0..200).map(|n| format!("k{n}")), &"v".repeat(1_000)).await;
     cluster.open(away).await;
     for n in 0..100 {
         let began = tokio::time::Instant::now();
@@ -191,12 +180,10 @@ async fn nobody_waits_for_the_disk_while_a_follower_catches_up() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_without_space_stops_puts_in_its_own_name() {
     let mut cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let follower = leader % 3 + 1;
+    let [leader, follower, _] = cluster.roles().await;
     cluster.kill(follower).await;
     cluster.quotas.insert(follower, 100_000);
-    cluster.open(follower).await;
-    cluster.joined(follower).await;
+    cluster.serve(follower).await;
     let alarm = Alarm { member: follower, kind: AlarmKind::NoSpace };
     let store = cluster.store(leader).clone();
     for round in 0..3 {
@@ -224,24 +211,16 @@ async fn roomy() -> Cluster {
     cluster.options.log.segment_bytes = 8 << 20;
     cluster.options.memtable_bytes_max = 8 << 20;
     cluster.options.log_bytes_max_since_flush = 64 << 20;
-    for id in 1..=3 {
-        cluster.open(id).await;
-    }
-    for id in 1..=3 {
-        cluster.joined(id).await;
-    }
-    cluster
+    cluster.started().await
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_gets_its_space_back_though_its_leader_has_plenty() {
     let mut cluster = roomy().await;
-    let leader = cluster.leader().await;
-    let follower = leader % 3 + 1;
+    let [leader, follower, _] = cluster.roles().await;
     cluster.kill(follower).await;
     cluster.quotas.insert(follower, 400_000);
-    cluster.open(follower).await;
-    cluster.joined(follower).await;
+    cluster.serve(follower).await;
     let store = cluster.store(leader).clone();
     let mut puts = 0;
     while store.put(put(&format!("k{}", puts % 3), &"v".repeat(20_000))).await != Err(Error::NoSpace) {
@@ -258,9 +237,7 @@ async fn a_follower_gets_its_space_back_though_its_leader_has_plenty() {
 async fn every_member_gives_back_its_space_when_it_is_asked() {
     let cluster = roomy().await;
     let leader = cluster.leader().await;
-    for n in 0..60 {
-        cluster.server(leader).put(&format!("k{}", n % 3), &"v".repeat(20_000)).await;
-    }
+    cluster.server(leader).fill((0..60).map(|n| format!("k{}", n % 3)), &"v".repeat(20_000)).await;
     cluster.store(leader).compact(cluster.store(leader).revision()).await.expect("compacted");
     for id in 1..=3 {
         cluster.store(id).defragment().await.expect("defragmented");
@@ -272,8 +249,7 @@ async fn every_member_gives_back_its_space_when_it_is_asked() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_lost_its_data_does_not_return() {
     let mut cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let wiped = leader % 3 + 1;
+    let [leader, wiped, _] = cluster.roles().await;
     cluster.kill(wiped).await;
     cluster.wipe(wiped);
     cluster.open(wiped).await;
@@ -286,9 +262,7 @@ async fn a_member_that_lost_its_data_does_not_return() {
 #[tokio::test(start_paused = true)]
 async fn a_member_wiped_before_its_first_word_does_not_return_either() {
     let mut cluster = Cluster::new(3);
-    for id in 1..=3 {
-        cluster.open(id).await;
-    }
+    cluster.open_all(1..=3).await;
     // Member 3 never publishes its attributes, but it votes and acknowledges entries.
     cluster.joined(1).await;
     cluster.joined(2).await;
@@ -309,16 +283,14 @@ async fn a_wiped_member_is_no_majority_with_one_that_was_away() {
     // Nothing is flushed yet, so after a restart the member must learn the commit index from its peers.
     cluster.kill(1).await;
     let revision = cluster.server(2).put("a", "1").await;
-    cluster.kill(2).await;
-    cluster.kill(3).await;
+    cluster.kill_all([2, 3]).await;
     cluster.wipe(3);
     cluster.open(3).await;
     cluster.open(1).await;
     let ended = tokio::time::timeout(Duration::from_secs(20), cluster.store(3).failed()).await;
     assert_eq!(ended, Ok(Error::Wiped), "it is told");
     assert_eq!(cluster.store(1).status().leader, 0, "the put would be lost");
-    cluster.open(2).await;
-    cluster.joined(2).await;
+    cluster.serve(2).await;
     cluster.joined(1).await;
     assert_eq!(cluster.server(1).get("a", 0).await.expect("there").mod_revision, revision);
 }
@@ -337,12 +309,10 @@ async fn until_alarms(cluster: &Cluster, id: u64, want: usize) {
 #[tokio::test(start_paused = true)]
 async fn the_alarm_of_a_member_without_space_ends_when_that_is_away() {
     let mut cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let short = leader % 3 + 1;
+    let [leader, short, _] = cluster.roles().await;
     cluster.kill(short).await;
     cluster.quotas.insert(short, 1);
-    cluster.open(short).await;
-    cluster.joined(short).await;
+    cluster.serve(short).await;
     until_alarms(&cluster, leader, 1).await;
     assert!(matches!(cluster.store(leader).put(put("a", "1")).await, Err(Error::NoSpace)));
     cluster.kill(short).await;
@@ -398,9 +368,7 @@ async fn leadership_moves_without_an_error_or_a_pause() {
 async fn the_last_one_that_stops_waits_for_nobody() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    for other in (1..=3).filter(|id| *id != leader) {
-        cluster.kill(other).await;
-    }
+    cluster.kill_all((1..=3).filter(|id| *id != leader)).await;
     let began = tokio::time::Instant::now();
     cluster.store(leader).hand_over().await;
     assert!(began.elapsed() < Duration::from_millis(100), "it took {:?}", began.elapsed());
@@ -409,8 +377,7 @@ async fn the_last_one_that_stops_waits_for_nobody() {
 #[tokio::test(start_paused = true)]
 async fn who_has_no_leader_knows_it() {
     let cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let other = leader % 3 + 1;
+    let [leader, other, _] = cluster.roles().await;
     cluster.network.cut(leader, true);
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(cluster.store(leader).status().leader, 0, "it was cut off from the others");

@@ -14,7 +14,7 @@ use rand::rngs::SmallRng;
 use rand::{RngCore as _, SeedableRng as _};
 
 use crate::harness::cold_disk::ColdDisk;
-use crate::harness::{Server, bytes, config, next, silent, small};
+use crate::harness::{Server, config, next, range, silent, small, watch};
 use crate::read::{open, read};
 
 const KEYS: u64 = 600;
@@ -35,7 +35,7 @@ fn value(key: u64) -> Bytes {
 }
 
 fn all() -> Range {
-    Range { key: bytes("k"), range_end: bytes("l"), ..Range::default() }
+    range("k", "l")
 }
 
 impl Cold {
@@ -111,7 +111,7 @@ async fn a_list_never_blocks_and_reads_ahead_as_far_as_its_budget_allows() {
 #[tokio::test(start_paused = true)]
 async fn a_list_of_a_small_prefix_reads_little_more_than_its_size() {
     let cold = Cold::new(256 << 20).await;
-    let prefix = Range { key: bytes("k10"), range_end: bytes("k11"), ..Range::default() };
+    let prefix = range("k10", "k11");
     let before = cold.disk.read_bytes.load(Ordering::Relaxed);
     let ((list, _), ..) = cold.serve(async { read(open(&cold.server, prefix).await, 20_000).await }).await;
     let size: usize = list.kvs.iter().map(|pair| pair.value.len()).sum();
@@ -124,7 +124,7 @@ async fn a_list_of_a_small_prefix_reads_little_more_than_its_size() {
 async fn the_last_page_of_a_large_list_reads_as_its_first_does() {
     let cold = Cold::new(256 << 20).await;
     let read_bytes = async |key, range_end| {
-        let page = Range { key: bytes(key), range_end: bytes(range_end), ..Range::default() };
+        let page = range(key, range_end);
         let before = cold.disk.read_bytes.load(Ordering::Relaxed);
         cold.serve(async { read(open(&cold.server, page).await, 20_000).await }).await;
         cold.disk.read_bytes.load(Ordering::Relaxed) - before
@@ -173,12 +173,7 @@ async fn a_watch_waits_for_history_and_previous_values_without_blocking() {
     let cold = Cold::new(256 << 20).await;
     for (key, start_revision) in [(247, 2), (494, 0)] {
         let (mut stream, name) = (cold.server.store.watch_stream(), format!("k{key}"));
-        stream.create(WatchCreate {
-            key: bytes(&name),
-            start_revision,
-            prev_kv: true,
-            ..WatchCreate::default()
-        });
+        stream.create(WatchCreate { prev_kv: true, ..watch(&name, "", start_revision) });
         assert!(next(&mut stream).await.created);
         if start_revision == 0 {
             cold.serve(cold.server.put(&name, "new")).await;

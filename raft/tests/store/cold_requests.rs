@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use raft::request::{CompareResult, CompareTarget, Put, Range, TxnOp};
+use raft::request::{CompareResult, CompareTarget, Put, TxnOp};
 use raft::{DiskReader, Store};
 use serde_json::json;
 use tokio::sync::watch;
@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::harness::cluster::{Cluster, slot};
 use crate::harness::cold_disk::ColdDisk;
 use crate::harness::division::three;
-use crate::harness::{bytes, compare, delete, put, txn, wait_while};
+use crate::harness::{bytes, compare, delete, put, range, txn, wait_while};
 use crate::sets;
 
 /// With groups or sets, these prefixes have several owners.
@@ -31,10 +31,6 @@ struct Cold {
 
 fn value(key: &str) -> String {
     key.repeat(50)
-}
-
-fn get(key: &str) -> Range {
-    Range { key: bytes(key), ..Range::default() }
 }
 
 async fn serve(reader: DiskReader, mut is_served: watch::Receiver<bool>) {
@@ -57,7 +53,7 @@ impl Cold {
         cluster.options.block_cache_bytes = 0;
         cluster.cold =
             (1..cluster.next_id()).map(|id| (id, ColdDisk::over(&cluster.disks[slot(id)]))).collect();
-        let cluster = sets::start(cluster).await;
+        let cluster = cluster.started().await;
         // Wait until the groups reach their preferred leaders.
         sleep(Duration::from_secs(10)).await;
         cluster.server(1).grant(1, 600).await;
@@ -114,7 +110,7 @@ async fn other_requests_pass_one_that_waits_for_the_disk() {
         let store = cold.cluster.store(2);
         for prefix in ["a", "b"] {
             let key = |n| format!("{prefix}{n}");
-            let pair = cold.stalled(store.range(get(&key(1)))).await.expect("get").answer.kvs.remove(0);
+            let pair = cold.stalled(store.range(range(&key(1), ""))).await.expect("get").answer.kvs.remove(0);
             assert_eq!(pair.value, value(&key(1)));
             let put = store.put(Put { prev_kv: true, ..put(&key(2), "") });
             assert_eq!(
@@ -143,10 +139,7 @@ async fn writes_of_a_cold_key_keep_their_order_and_cancelled_ones_have_no_effect
             // Only the first transaction needs the disk for its other key.
             let swap = |version| {
                 let guard = compare(key, CompareResult::Equal, CompareTarget::Version(version));
-                let other = Range {
-                    key: bytes(&key.replace('1', if version == 1 { "2" } else { "-warm" })),
-                    ..get("")
-                };
+                let other = range(&key.replace('1', if version == 1 { "2" } else { "-warm" }), "");
                 store.txn(txn(vec![guard], vec![TxnOp::Put(put(key, "")), TxnOp::Range(other)], vec![]))
             };
             let responses = cold.stalled(join_all((1..=20).map(swap))).await;
@@ -193,7 +186,7 @@ async fn a_write_passes_a_crowd_of_cold_gets_that_probe_the_page_cache_sparingly
     cluster.options.block_cache_bytes = 0;
     let disk = ColdDisk::over(&cluster.disks[0]);
     cluster.cold.insert(1, disk.clone());
-    let cluster = sets::start(cluster).await;
+    let cluster = cluster.started().await;
     for n in 0..100 {
         cluster
             .server(1)
@@ -205,7 +198,7 @@ async fn a_write_passes_a_crowd_of_cold_gets_that_probe_the_page_cache_sparingly
     let (store, probes_before) = (cluster.store(1), disk.tries.load(Ordering::Relaxed));
     let reader = store.disk_reader().expect("the first call");
 
-    let mut gets = pin!(join_all((0..GETS).map(|_| store.range(get("k0")))));
+    let mut gets = pin!(join_all((0..GETS).map(|_| store.range(range("k0", "")))));
     let mut write = pin!(store.put(put("k1", "")));
     assert!(timeout(Duration::from_millis(10), join(&mut gets, &mut write)).await.is_err());
     let probes = disk.tries.load(Ordering::Relaxed) - probes_before;

@@ -14,7 +14,7 @@ use raft::{Archive, Division, FormatVersion, Identity, Store};
 use crate::harness::cluster::Cluster;
 use crate::harness::division::{spread, three, watch_all};
 use crate::harness::{Server, bytes, config, delete, next, put, small};
-use crate::sets::{grow, move_range, start, unstarted, until};
+use crate::sets::{grow, move_range, unstarted, until};
 
 pub(crate) fn options() -> CompressionOptions {
     let mut options = CompressionOptions::enabled();
@@ -32,7 +32,7 @@ pub(crate) fn value(number: usize) -> String {
 pub(crate) async fn compressing(mut cluster: Cluster) -> Cluster {
     cluster.compression = options();
     cluster.compare_ms = 5_000;
-    start(cluster).await
+    cluster.started().await
 }
 
 fn dictionaries(store: &Store) -> Vec<u32> {
@@ -90,6 +90,13 @@ fn dictionary_file(disk: &MemoryDisk, store: &Store) -> String {
         .expect("it is saved")
 }
 
+fn restore_to_disk(archive: &Archive, revision: i64) -> MemoryDisk {
+    let disk = MemoryDisk::new();
+    let target = (Arc::new(disk.clone()) as Arc<dyn Disk>, small(), config().identity);
+    archive.restore(revision, Default::default(), target, &mut || ()).expect("it is restored");
+    disk
+}
+
 #[tokio::test(start_paused = true)]
 async fn reads_watches_restarts_and_new_members_get_the_original_values() {
     for division in [Division::default(), three()] {
@@ -103,12 +110,10 @@ async fn reads_watches_restarts_and_new_members_get_the_original_values() {
         // Members must have been connected for a while.
         tokio::time::sleep(Duration::from_secs(6)).await;
         let id = cluster.add(false).await.unwrap();
-        cluster.join(id).await;
-        cluster.joined(id).await;
+        cluster.join_and_serve(id).await;
         cluster.kill(2).await;
         cluster.disks[1] = cluster.disks[1].crash(1);
-        cluster.open(2).await;
-        cluster.joined(2).await;
+        cluster.serve(2).await;
 
         for id in 1..=4 {
             let store = cluster.store(id);
@@ -168,8 +173,7 @@ async fn a_new_exclusion_ends_the_use_of_a_dictionary() {
     write(cluster.server(1), "b").await;
     cluster.kill(1).await;
     cluster.compression = options().excluding("b/0");
-    cluster.open(1).await;
-    cluster.joined(1).await;
+    cluster.serve(1).await;
     assert_readable(cluster.store(1), "b").await;
 
     write(cluster.server(1), "b").await;
@@ -215,8 +219,7 @@ async fn corrupt_values_and_dictionaries_are_repaired() {
     let reason = engine::Engine::open(Arc::new(disk), small()).unwrap_err();
     assert!(reason.to_string().contains(&file), "{reason}");
     assert_eq!(raft::mark_corrupt(&cluster.disks[1], &reason), Ok(true));
-    cluster.join(2).await;
-    cluster.joined(2).await;
+    cluster.join_and_serve(2).await;
     assert_readable(cluster.store(2), "b").await;
 }
 
@@ -252,15 +255,7 @@ async fn a_restore_compresses_alike_on_every_founder() {
     let restore = |options: CompressionOptions| {
         let archive =
             Archive::open(Arc::new(cluster.disks[0].crash(1)), small()).unwrap().compressing(options);
-        let disk = MemoryDisk::new();
-        archive
-            .restore(
-                revision,
-                Default::default(),
-                (Arc::new(disk.clone()), small(), config().identity),
-                &mut || (),
-            )
-            .unwrap();
+        let disk = restore_to_disk(&archive, revision);
         (Identity::load(&disk).unwrap().unwrap(), disk)
     };
     let ((first, disk), (second, _), (plain, _)) =
@@ -314,15 +309,7 @@ async fn only_a_user_that_may_read_a_whole_prefix_uses_or_trains_its_dictionary(
         store.flush().await.unwrap();
         let archive =
             Archive::open(Arc::new(cluster.disks[0].crash(0)), small()).unwrap().compressing(options());
-        let disk = MemoryDisk::new();
-        archive
-            .restore(
-                archive.revision(),
-                Default::default(),
-                (Arc::new(disk.clone()), small(), config().identity),
-                &mut || (),
-            )
-            .unwrap();
+        let disk = restore_to_disk(&archive, archive.revision());
         let restored = Server::open_with(
             &disk,
             small(),

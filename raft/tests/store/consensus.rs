@@ -30,7 +30,7 @@ async fn a_new_leaders_first_commit_takes_no_longer_with_a_long_log() {
         let mut cluster = Cluster::new(3);
         // No flush, and so no purge.
         cluster.options = engine::Options::default();
-        let cluster = crate::sets::start(cluster).await;
+        let cluster = cluster.started().await;
         for _ in 0..puts {
             cluster.server(1).put("k", "v").await;
         }
@@ -44,8 +44,7 @@ async fn a_new_leaders_first_commit_takes_no_longer_with_a_long_log() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_does_not_compete_with_a_slow_target_of_its_transfer() {
     let cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let (target, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let [leader, target, other] = cluster.roles().await;
     cluster.server(other).put("k", "v").await;
     let term = cluster.store(leader).raft_term();
     // The target hears of the transfer late. The third member would grant the leader's pre-vote.
@@ -64,8 +63,7 @@ async fn a_leader_does_not_compete_with_a_slow_target_of_its_transfer() {
 #[tokio::test(start_paused = true)]
 async fn requests_to_a_member_that_never_responds_do_not_pile_up() {
     let mut cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let (hung, candidate) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let [leader, hung, candidate] = cluster.roles().await;
     // Its raft hangs in the sync of a vote, while its connections send keepalives.
     cluster.server(hung).syncs.send_replace(false);
     cluster.store(leader).move_leader(candidate).await.expect("a transfer");
@@ -81,8 +79,7 @@ async fn requests_to_a_member_that_never_responds_do_not_pile_up() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_without_a_quorum_stops_repeating_its_heartbeats() {
     let cluster = Cluster::start(5).await;
-    let leader = cluster.leader().await;
-    let [follower, others @ ..] = [0, 1, 2, 3].map(|rank| (leader + rank) % 5 + 1);
+    let [leader, follower, others @ ..] = cluster.roles::<5>().await;
     // These hear the leader and keep their connections alive, but acknowledge nothing.
     for id in others {
         cluster.server(id).syncs.send_replace(false);
@@ -101,12 +98,8 @@ async fn a_cluster_that_restarts_as_a_whole_serves_within_an_election_timeout() 
     let mut cluster = Cluster::start(3).await;
     for round in 0..5 {
         cluster.server(1).put("k", "v").await;
-        for id in 1..=3 {
-            cluster.kill(id).await;
-        }
-        for id in 1..=3 {
-            cluster.open(id).await;
-        }
+        cluster.kill_all(1..=3).await;
+        cluster.open_all(1..=3).await;
         let written = timeout(ELECTION + ELECTION / 10, cluster.store(1).put(put("k", "w"))).await;
         assert!(matches!(written, Ok(Ok(_))), "round {round}: {written:?}");
     }
@@ -156,8 +149,7 @@ async fn an_append_wakes_few_of_a_followers_tasks() {
     let mut cluster = division::settled().await;
     cluster.kill(3).await;
     cluster.spawners = vec![counting];
-    cluster.open(3).await;
-    cluster.joined(3).await;
+    cluster.serve(3).await;
     division::spread(&cluster).await;
     polls.lock().iter().for_each(|count| count.store(0, Ordering::Relaxed));
     let mut last = 0;

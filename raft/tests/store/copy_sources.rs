@@ -12,7 +12,7 @@ use crate::harness::cluster::{Cluster, slot};
 use crate::harness::division::{spread, three};
 use crate::harness::logs::{lines_of, warnings_of};
 use crate::harness::{put, txn, wait_while};
-use crate::sets::{start, until};
+use crate::sets::until;
 
 const SECOND: Duration = Duration::from_secs(1);
 const VALUE_BYTES: u64 = 40_000;
@@ -26,7 +26,7 @@ async fn behind(division: &Division, values: u64, is_compacted: bool) -> Cluster
     let mut cluster = Cluster::divided(3, division);
     (cluster.options.log.segment_bytes, cluster.options.log_bytes_max_since_flush) = (1 << 20, 2 << 20);
     cluster.kept_log_bytes = 2 << 20;
-    let mut cluster = start(cluster).await;
+    let mut cluster = cluster.started().await;
     until("the version is raised", async || cluster.store(LEADER).allows(raft::FormatVersion::NEWEST)).await;
     if division.groups > 1 {
         spread(&cluster).await;
@@ -37,9 +37,7 @@ async fn behind(division: &Division, values: u64, is_compacted: bool) -> Cluster
     sleep(2 * SECOND).await;
     // The log moves past the member.
     for _ in 0..4 {
-        for key in ["a0", "b1", "c2"].repeat(4) {
-            cluster.server(LEADER).put(key, &"v".repeat(200_000)).await;
-        }
+        cluster.server(LEADER).fill(["a0", "b1", "c2"].repeat(4), &"v".repeat(200_000)).await;
         compact(&cluster).await;
         sleep(2 * SECOND).await;
     }
@@ -84,8 +82,7 @@ async fn copy_beside(cluster: &Cluster, faults: impl Future<Output = ()>) -> (Du
 /// Starts member 3 on its copy, and compares it with the leader.
 async fn check_copy(cluster: &mut Cluster) {
     cluster.network.throttle(COPIER, None);
-    cluster.open(COPIER).await;
-    cluster.joined(COPIER).await;
+    cluster.serve(COPIER).await;
     let revision = cluster.server(COPIER).put("a", "last").await;
     wait_while(SECOND / 10, || cluster.store(LEADER).revision() < revision).await;
     let hash =
@@ -317,7 +314,7 @@ async fn silence_during_the_catch_up_costs_no_second_copy() {
 async fn a_new_member_gets_no_value_that_was_compacted_before_the_newest_revision() {
     const SECRET: &str = "password=hunter2";
     for division in [Division::default(), three()] {
-        let mut cluster = start(Cluster::divided(3, &division)).await;
+        let mut cluster = Cluster::divided(3, &division).started().await;
         sleep(7 * SECOND).await;
         let server = cluster.server(LEADER);
         for key in ["a", "b", "c"] {
@@ -329,8 +326,7 @@ async fn a_new_member_gets_no_value_that_was_compacted_before_the_newest_revisio
         server.store.compact(revision).await.expect("compacted");
         server.put("a-kept", "third").await;
         let new = cluster.add(true).await.expect("added");
-        cluster.join(new).await;
-        cluster.joined(new).await;
+        cluster.join_and_serve(new).await;
 
         let disk = &cluster.disks[slot(new)];
         for name in disk.list().expect("names") {
@@ -342,9 +338,7 @@ async fn a_new_member_gets_no_value_that_was_compacted_before_the_newest_revisio
             assert!(crate::harness::next(&mut watch).await.created);
             let events = crate::harness::division::told(&mut watch, 3).await;
             assert_eq!(events[0], format!("put b-kept=first@{revision}"), "{events:?}");
-            cluster.kill(new).await;
-            cluster.open(new).await;
-            cluster.joined(new).await;
+            cluster.restart(new).await;
         }
     }
 }

@@ -12,9 +12,7 @@ use crate::harness::division::{settled, told, watch_all};
 async fn a_write_gets_its_revision_without_waiting_for_a_heartbeat() {
     let cluster = settled().await;
     let began = Instant::now();
-    for key in ["b", "c"].repeat(10) {
-        cluster.server(2).put(key, "x").await;
-    }
+    cluster.server(2).fill(["b", "c"].repeat(10), "x").await;
     assert!(began.elapsed() < Duration::from_millis(100), "{:?} of virtual time", began.elapsed());
 }
 
@@ -37,9 +35,7 @@ async fn writes_of_all_groups_share_entries_of_the_home_log() {
 
     puts.sort();
     assert!(puts.iter().map(|(revision, _)| *revision).eq(2..662), "revisions are dense");
-    cluster.kill(3).await;
-    cluster.open(3).await;
-    cluster.joined(3).await;
+    cluster.restart(3).await;
     let want: Vec<String> = puts.into_iter().map(|(_, event)| event).collect();
     assert_eq!(told(&mut watch_all(cluster.server(3), 2), want.len()).await, want, "as read from the logs");
 }

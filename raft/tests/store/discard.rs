@@ -18,22 +18,13 @@ const LONG: Duration = Duration::from_secs(60);
 async fn stranded(division: &Division) -> Cluster {
     let mut cluster = Cluster::divided(3, division);
     cluster.kept_log_bytes = KEPT_BYTES;
-    for id in 1..=3 {
-        cluster.open(id).await;
-    }
-    for id in 1..=3 {
-        cluster.joined(id).await;
-    }
-    for n in 0..100 {
-        cluster.server(3).put(&format!("a{n}"), &"v".repeat(20_000)).await;
-    }
+    cluster.serve_all(1..=3).await;
+    cluster.server(3).fill((0..100).map(|n| format!("a{n}")), &"v".repeat(20_000)).await;
     wait_while(Duration::from_millis(10), || {
         (1..=3).any(|id| cluster.store(id).cluster_version() != FormatVersion::NEWEST)
     })
     .await;
-    for n in 0..100 {
-        cluster.server(3).put(&format!("a{n}"), &"w".repeat(20_000)).await;
-    }
+    cluster.server(3).fill((0..100).map(|n| format!("a{n}")), &"w".repeat(20_000)).await;
     cluster.kill(3).await;
     sleep(Duration::from_secs(5)).await;
     write(&cluster, 1, 1_000).await;
@@ -55,8 +46,7 @@ async fn the_promise_of_one_peer_restores_the_quorum() {
         let mut cluster = stranded(&division).await;
         timeout(LONG, cluster.copy_to(3)).await.expect("it discards its store");
         assert!(has(&cluster.disks[0].crash(1), "KEEPING"), "the promise is durable");
-        cluster.open(3).await;
-        cluster.joined(3).await;
+        cluster.serve(3).await;
         cluster.server(3).put("after", "v").await;
         assert_eq!(cluster.server(3).get("a99", 0).await.expect("there").value[0], b'w');
         let released = wait_while(Duration::from_millis(100), || has(&cluster.disks[0], "KEEPING"));
@@ -94,9 +84,7 @@ async fn a_store_stays_without_a_promise_and_its_disk_is_not_filled_again() {
 async fn a_store_stays_if_the_new_one_would_not_fit_in_its_place() {
     let mut cluster = Cluster::new(3);
     cluster.kept_log_bytes = KEPT_BYTES;
-    for id in 1..=3 {
-        cluster.open(id).await;
-    }
+    cluster.open_all(1..=3).await;
     cluster.joined(3).await;
     cluster.kill(3).await;
     sleep(Duration::from_secs(5)).await;

@@ -9,7 +9,6 @@ use crate::compression::{compressing, value, write};
 use crate::harness::cluster::Cluster;
 use crate::harness::division::{spread, three};
 use crate::harness::logs::warnings_of;
-use crate::sets::start;
 
 const PASSWORD: &str = "password=hunter2";
 
@@ -45,7 +44,7 @@ async fn delete_passwords(cluster: &Cluster) -> i64 {
 #[tokio::test(start_paused = true)]
 async fn one_defragmentation_erases_deleted_and_overwritten_values() {
     for (members, division) in [(1, Division::default()), (3, Division::default()), (3, three())] {
-        let cluster = start(Cluster::divided(members, &division)).await;
+        let cluster = Cluster::divided(members, &division).started().await;
         if division == three() {
             spread(&cluster).await;
         }
@@ -72,8 +71,7 @@ async fn the_watch_history_and_an_absent_member_are_reported() {
     }
     assert!(holds(&cluster, 1, PASSWORD));
 
-    cluster.open(3).await;
-    cluster.joined(3).await;
+    cluster.serve(3).await;
     cluster.store(1).compact(newest).await.unwrap();
     // The client gives up, and the work goes on.
     assert!(tokio::time::timeout(Duration::from_millis(1), cluster.store(1).defragment()).await.is_err());
@@ -83,7 +81,7 @@ async fn the_watch_history_and_an_absent_member_are_reported() {
 #[tokio::test(start_paused = true)]
 async fn a_defragmentation_frees_what_the_status_calls_reclaimable() {
     for (members, division) in [(1, Division::default()), (3, three())] {
-        let cluster = start(Cluster::divided(members, &division)).await;
+        let cluster = Cluster::divided(members, &division).started().await;
         if division == three() {
             spread(&cluster).await;
         }

@@ -5,27 +5,17 @@ use std::time::Duration;
 use engine::disk::MemoryDisk;
 use raft::auth::{AuthChange, Permission};
 use raft::request::{CompareResult, CompareTarget, Put, Range, RangeChange, TxnOp, TxnOpAnswer};
-use raft::{Division, Error, MemberRules, StoreConfig};
+use raft::{Division, Error, MemberRules};
 use tokio::time::Instant;
 
 use crate::harness::cluster::Cluster;
-use crate::harness::division::{owners, spread, started, three, to, told, watch_all};
-use crate::harness::{Server, bytes, compare, config, delete, events, put, small, txn};
-
-fn divided() -> StoreConfig {
-    let mut config = config();
-    config.identity.origin.division = three();
-    config
-}
-
-async fn open(disk: &MemoryDisk) -> Server {
-    Server::open_with(disk, small(), divided()).await
-}
+use crate::harness::division::{open_divided, owners, settled, started, to, told, watch_all};
+use crate::harness::{Server, bytes, compare, config, delete, events, put, range, small, txn};
 
 #[tokio::test(start_paused = true)]
 async fn writes_of_all_groups_take_one_dense_row_of_revisions() {
     let disk = MemoryDisk::new();
-    let server = open(&disk).await;
+    let server = open_divided(&disk).await;
     let mut watching = watch_all(&server, 0);
     let mut want = Vec::new();
     for (revision, key) in (2..).zip(["a", "b", "c", "d", "b", "c1", "b1", "b"]) {
@@ -41,7 +31,7 @@ async fn writes_of_all_groups_take_one_dense_row_of_revisions() {
     assert_eq!(server.get("b", 0).await, None);
     server.kill().await;
 
-    let server = open(&disk).await;
+    let server = open_divided(&disk).await;
     assert_eq!(server.put("c", "y").await, 11, "after a restart");
     want.push("put c=y@11".to_owned());
     assert_eq!(told(&mut watch_all(&server, 2), want.len()).await, want, "the past is read from all logs");
@@ -49,10 +39,8 @@ async fn writes_of_all_groups_take_one_dense_row_of_revisions() {
 
 #[tokio::test(start_paused = true)]
 async fn a_transaction_over_several_groups_is_one_revision() {
-    let server = open(&MemoryDisk::new()).await;
-    for key in ["a", "b", "c"] {
-        server.put(key, "1").await;
-    }
+    let server = open_divided(&MemoryDisk::new()).await;
+    server.fill(["a", "b", "c"], "1").await;
     let puts =
         |value| ["a", "b", "c"].map(|key| TxnOp::Put(Put { prev_kv: true, ..put(key, value) })).to_vec();
     let version = |key, version| compare(key, CompareResult::Equal, CompareTarget::Version(version));
@@ -74,9 +62,9 @@ async fn a_transaction_over_several_groups_is_one_revision() {
 
 #[tokio::test(start_paused = true)]
 async fn an_answer_of_another_group_has_the_revision_that_it_got() {
-    let server = open(&MemoryDisk::new()).await;
+    let server = open_divided(&MemoryDisk::new()).await;
     server.put("b", "1").await;
-    let get = TxnOp::Range(Range { key: bytes("b"), ..Range::default() });
+    let get = TxnOp::Range(range("b", ""));
     let ops = vec![get.clone(), TxnOp::Put(put("b", "2")), TxnOp::Put(put("b1", "2")), get];
     let answer = server.store.txn(txn(Vec::new(), ops, Vec::new())).await.expect("it runs");
     assert_eq!((answer.revision, &answer.answer.revisions[..]), (3, &[2, 3, 3, 3][..]));
@@ -90,7 +78,7 @@ async fn an_answer_of_another_group_has_the_revision_that_it_got() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_holds_keys_of_all_groups() {
-    let server = open(&MemoryDisk::new()).await;
+    let server = open_divided(&MemoryDisk::new()).await;
     let lease = server.grant(7, 60).await;
     for (revision, key) in (2..).zip(["a", "b", "c"]) {
         let attached = Put { lease, ..put(key, "x") };
@@ -114,7 +102,7 @@ async fn a_lease_holds_keys_of_all_groups() {
 #[tokio::test(start_paused = true)]
 async fn a_large_deletion_over_several_groups_takes_one_revision() {
     let disk = MemoryDisk::new();
-    let server = open(&disk).await;
+    let server = open_divided(&disk).await;
     let keys: Vec<String> =
         ["a", "b", "c"].iter().flat_map(|of| (0..9).map(move |n| format!("{of}{n}"))).collect();
     let lease = server.grant(7, 60).await;
@@ -146,7 +134,7 @@ async fn a_large_deletion_over_several_groups_takes_one_revision() {
     assert_eq!(server.put("b1", "z").await, ended + 1, "nothing is locked any more");
     server.kill().await;
 
-    let server = open(&disk).await;
+    let server = open_divided(&disk).await;
     assert_eq!(deletions(told(&mut watch_all(&server, 29), 66).await), want, "as history");
     assert!(server.get("b8", 0).await.is_none() && server.get("c8", 0).await.is_some());
 }
@@ -178,17 +166,14 @@ async fn members_of_a_cluster_agree_on_the_order_of_all_groups() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_gone_delays_only_writes_of_its_own_keys() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     cluster.server(1).put("b", "1").await;
     let mut watching = watch_all(cluster.server(3), 2);
     cluster.network.cut(2, true);
     let began = Instant::now();
     for at in [1, 3] {
         assert_eq!(cluster.server(at).get("b", 0).await.expect("it can be read").mod_revision, 2);
-        for key in ["a", "c"] {
-            cluster.server(at).put(key, "2").await;
-        }
+        cluster.server(at).fill(["a", "c"], "2").await;
     }
     assert_eq!(told(&mut watching, 5).await.len(), 5, "watches go on");
     assert!(began.elapsed() < Duration::from_millis(100), "nobody waited: {:?}", began.elapsed());
@@ -200,7 +185,7 @@ async fn a_leader_that_is_gone_delays_only_writes_of_its_own_keys() {
 #[tokio::test(start_paused = true)]
 async fn ranges_split_move_and_merge_under_their_clients() {
     let disk = MemoryDisk::new();
-    let server = open(&disk).await;
+    let server = open_divided(&disk).await;
     let mut watching = watch_all(&server, 0);
     let lease = server.grant(7, 60).await;
     server.store.put(Put { lease, ..put("b1", "x") }).await.expect("attached");
@@ -242,7 +227,7 @@ async fn ranges_split_move_and_merge_under_their_clients() {
     assert_eq!(figures, [(1, 0, 2), (1, 1, 2), (2, 3, 2)]);
     server.kill().await;
 
-    let server = open(&disk).await;
+    let server = open_divided(&disk).await;
     let merged = [("", 1), ("b", 2), ("c", 2), ("d", 0)].map(|(start, group)| (start.to_owned(), group));
     assert_eq!(owners(&server), merged, "after a restart");
     assert_eq!(server.put("b1", "z").await, 8);
@@ -284,7 +269,7 @@ async fn keys_move_under_load_and_no_write_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn a_permission_that_was_taken_back_lets_nobody_write_in_any_group() {
-    let server = open(&MemoryDisk::new()).await;
+    let server = open_divided(&MemoryDisk::new()).await;
     let (name, role) = (|name: &str| name.to_owned(), "r".to_owned());
     let password = |text: &str| Some(bytes(text));
     let all = Permission { access: raft::auth::Access::ReadWrite, key: bytes("a"), range_end: bytes("z") };
@@ -341,22 +326,14 @@ async fn a_group_begins_while_the_cluster_runs() {
 
     // Restart all members on their existing data.
     cluster.rules = MemberRules { strict: false, ..MemberRules::default() };
-    for id in 1..=2 {
-        cluster.kill(id).await;
-    }
-    for id in 1..=3 {
-        cluster.open(id).await;
-    }
-    for id in 1..=3 {
-        cluster.joined(id).await;
-    }
+    cluster.kill_all(1..=2).await;
+    cluster.serve_all(1..=3).await;
     assert_eq!(cluster.server(3).put("b", "again").await, 7);
     assert_eq!(cluster.store(3).groups().expect("they are known").len(), groups);
 
     // A member that joins later gets all groups.
     let id = cluster.add(false).await.expect("added");
-    cluster.join(id).await;
-    cluster.joined(id).await;
+    cluster.join_and_serve(id).await;
     assert_eq!(cluster.server(id).put("b", "new").await, 8);
     assert_eq!(
         told(&mut watch_all(cluster.server(id), 2), 7).await.last().map(String::as_str),
@@ -385,8 +362,7 @@ async fn a_single_member_begins_a_group_and_finds_it_again() {
 /// Virtual time stands still while tasks are runnable, so slowness alone cannot cause a timeout.
 #[tokio::test(start_paused = true)]
 async fn requests_do_not_stand_before_the_entries_that_they_wait_for() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     // Widen the write window, so that all puts are in flight at once.
     cluster.server(2).set_policy(serde_json::json!({"write_window_bytes": 1 << 30})).await;
     let lease = cluster.server(1).grant(7, 600).await;
@@ -404,9 +380,9 @@ async fn requests_do_not_stand_before_the_entries_that_they_wait_for() {
 
 #[tokio::test(start_paused = true)]
 async fn a_transaction_of_another_group_filters_by_the_revision_that_it_gets() {
-    let server = open(&MemoryDisk::new()).await;
+    let server = open_divided(&MemoryDisk::new()).await;
     for key in ["a", "b"] {
-        let get = Range { key: bytes(key), max_mod_revision: 100, ..Range::default() };
+        let get = Range { max_mod_revision: 100, ..range(key, "") };
         let ops = vec![TxnOp::Put(put(key, "1")), TxnOp::Range(get)];
         let answer = server.store.txn(txn(Vec::new(), ops, Vec::new())).await.expect("it runs");
         let TxnOpAnswer::Range(read) = &answer.answer.answers[1] else { panic!("it was a read") };
@@ -416,8 +392,7 @@ async fn a_transaction_of_another_group_filters_by_the_revision_that_it_gets() {
 
 #[tokio::test(start_paused = true)]
 async fn each_member_leads_one_of_three_groups_wherever_the_home_leader_is() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     for (from, want) in [(1, [2, 1, 3]), (2, [3, 2, 1])] {
         cluster.store(from).move_leader(want[0]).await.expect("it moves");
         tokio::time::sleep(Duration::from_secs(3)).await;

@@ -11,12 +11,12 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::harness::cluster::Cluster;
 use crate::harness::division::{spread, three};
 use crate::harness::{compare, delete, put, txn, wait_while};
-use crate::sets::{start, unstarted};
+use crate::sets::unstarted;
 
 /// Groups and sets in which `b` and the keys with the returned prefix have different owners, neither of them
 /// the home group.
 pub(crate) async fn clusters() -> [(Cluster, &'static str); 2] {
-    let clusters = [(start(Cluster::divided(3, &three())).await, "c"), (start(unstarted()).await, "x")];
+    let clusters = [(Cluster::divided(3, &three()).started().await, "c"), (unstarted().started().await, "x")];
     spread(&clusters[0].0).await;
     // Wait until the groups reach their preferred leaders.
     sleep(Duration::from_secs(10)).await;

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use raft::request::Range;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::cluster::{Cluster, slot};
 use crate::harness::cold_disk::ColdDisk;
-use crate::harness::{bytes, division, put, wait_while};
+use crate::harness::{division, put, range, wait_while};
 
 const ELECTION: Duration = Duration::from_secs(1);
 /// A sync counts as stalled after one election timeout. The check, a failed transfer and an election take one more.
@@ -27,17 +26,11 @@ async fn assert_fails_over(cluster: &Cluster, id: u64, keys: &[&str], why: &str)
         let store = cluster.store(id);
         let served = async {
             store.put(put(key, "v")).await?;
-            store.range(Range { key: bytes(key), ..Range::default() }).await
+            store.range(range(key, "")).await
         };
         let served = timeout(ELECTION / 4, served).await;
         assert!(matches!(served, Ok(Ok(_))), "{why}: {served:?}; {:?}", store.groups());
     }
-}
-
-/// The leader, and the two other members.
-async fn roles(cluster: &Cluster) -> [u64; 3] {
-    let leader = cluster.leader().await;
-    [0, 1, 2].map(|rank| (leader - 1 + rank) % 3 + 1)
 }
 
 /// Each message and each sync takes one step, so the stall falls between any two of them.
@@ -51,13 +44,9 @@ async fn a_new_leader_is_replaced_wherever_its_disk_stalls_from_its_vote_to_its_
             cluster.server(1).put("k", &n.to_string()).await;
         }
         // After a restart, the log is only on the disk.
-        for id in 1..=3 {
-            cluster.kill(id).await;
-        }
-        for id in 1..=3 {
-            cluster.open(id).await;
-        }
-        let [old, new, other] = roles(&cluster).await;
+        cluster.kill_all(1..=3).await;
+        cluster.open_all(1..=3).await;
+        let [old, new, other] = cluster.roles().await;
         cluster.server(other).put("k", "v").await;
         for id in 1..=3 {
             cluster.network.delay(id, STEP);
@@ -105,12 +94,10 @@ async fn a_leader_is_replaced_if_its_disk_hangs_while_it_reads_a_key_for_a_write
     let mut cluster = Cluster::new(3);
     cluster.options.block_cache_bytes = 0;
     cluster.cold = (1..=3).map(|id| (id, ColdDisk::over(&cluster.disks[slot(id)]))).collect();
-    let cluster = crate::sets::start(cluster).await;
-    let [leader, follower, _] = roles(&cluster).await;
+    let cluster = cluster.started().await;
+    let [leader, follower, _] = cluster.roles().await;
     cluster.server(leader).put("cold", "v").await;
-    for n in 0..40 {
-        cluster.server(leader).put(&format!("{n}{}", "-".repeat(2_000)), "").await;
-    }
+    cluster.server(leader).fill((0..40).map(|n| format!("{n}{}", "-".repeat(2_000))), "").await;
     sleep(ELECTION).await;
     let _unserved = cluster.store(leader).disk_reader().expect("the first call");
     hang(&cluster, leader, true);
@@ -133,11 +120,10 @@ async fn an_idle_leader_syncs_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_returns_after_a_long_hang_in_the_sync_of_a_vote() {
     let mut cluster = Cluster::start(3).await;
-    let [leader, successor, hung] = roles(&cluster).await;
+    let [leader, successor, hung] = cluster.roles().await;
     cluster.kill(hung).await;
     cluster.election_ms.insert(hung, 25);
-    cluster.open(hung).await;
-    cluster.joined(hung).await;
+    cluster.serve(hung).await;
     hang(&cluster, hung, true);
     cluster.store(cluster.leader().await).move_leader(successor).await.expect("a transfer");
     let revision = cluster.server(successor).put("k", "v").await;
@@ -151,7 +137,7 @@ async fn a_follower_returns_after_a_long_hang_in_the_sync_of_a_vote() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_with_a_hung_disk_is_no_successor() {
     let mut cluster = Cluster::start(3).await;
-    let [leader, hung, other] = roles(&cluster).await;
+    let [leader, hung, other] = cluster.roles().await;
     hang(&cluster, hung, true);
     cluster.server(leader).put("k", "v").await;
     sleep(2 * ELECTION).await;
@@ -167,8 +153,7 @@ async fn a_follower_with_a_hung_disk_is_no_successor() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_with_a_hung_disk_completes_no_quorum_that_blocks_an_election() {
     let cluster = Cluster::start(5).await;
-    let leader = cluster.leader().await;
-    let [hung, near, far @ ..] = [0, 1, 2, 3].map(|rank| (leader + rank) % 5 + 1);
+    let [leader, hung, near, far @ ..] = cluster.roles::<5>().await;
     hang(&cluster, hung, true);
     cluster.server(leader).put("k", "v").await;
     for id in far {
@@ -182,7 +167,7 @@ async fn a_follower_with_a_hung_disk_completes_no_quorum_that_blocks_an_election
 #[tokio::test(start_paused = true)]
 async fn reads_at_the_leader_do_not_wait_for_the_followers_syncs() {
     let cluster = Cluster::start(3).await;
-    let [leader, followers @ ..] = roles(&cluster).await;
+    let [leader, followers @ ..] = cluster.roles::<3>().await;
     for id in followers {
         cluster.server(id).sync_time.send_replace(Duration::from_millis(200));
     }

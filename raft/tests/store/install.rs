@@ -6,13 +6,12 @@ use std::time::Duration;
 use engine::Engine;
 use engine::disk::Disk as _;
 use futures_util::{StreamExt as _, stream};
+use raft::MemberRules;
 use raft::auth::AuthChange;
-use raft::request::Range;
-use raft::{MemberRules, WatchCreate};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::logs::warnings_of;
-use crate::harness::{bytes, events, next, small};
+use crate::harness::{events, next, range, small, watch};
 
 /// The log retained for absent members: about three segments.
 pub(crate) const KEPT_BYTES: u64 = 200_000;
@@ -20,13 +19,7 @@ pub(crate) const KEPT_BYTES: u64 = 200_000;
 async fn start(members: u64) -> Cluster {
     let mut cluster = Cluster::new(members);
     cluster.kept_log_bytes = KEPT_BYTES;
-    for id in 1..=members {
-        cluster.open(id).await;
-    }
-    for id in 1..=members {
-        cluster.joined(id).await;
-    }
-    cluster
+    cluster.started().await
 }
 
 /// Writes `n` values of 1 kB and compacts, so that the running members no longer need the log.
@@ -38,9 +31,7 @@ pub(crate) async fn write(cluster: &Cluster, at: u64, n: u64) {
     stream::iter(0..n).for_each_concurrent(10, put).await;
     cluster.store(at).compact(cluster.store(at).revision()).await.expect("compacted");
     // More writes, to trigger flushes.
-    for n in 0..100 {
-        cluster.server(at).put(&format!("l{n:02}"), &"v".repeat(1_000)).await;
-    }
+    cluster.server(at).fill((0..100).map(|n| format!("l{n:02}")), &"v".repeat(1_000)).await;
 }
 
 /// Opens the engine that a member has installed but not yet started on.
@@ -61,11 +52,22 @@ pub(crate) async fn forgotten(cluster: &Cluster) {
     panic!("{:?}", cluster.store(leader).status());
 }
 
+/// Three members, their leader, and a stopped one that has given up its store for being too far behind.
+async fn left_behind() -> (Cluster, u64, u64) {
+    let mut cluster = start(3).await;
+    let [leader, away, _] = cluster.roles().await;
+    cluster.kill(away).await;
+    write(&cluster, leader, 400).await;
+    forgotten(&cluster).await;
+    cluster.open(away).await;
+    cluster.give_up(away).await;
+    (cluster, leader, away)
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_member_that_was_away_for_too_long_gets_a_new_store() {
     let mut cluster = start(3).await;
-    let leader = cluster.leader().await;
-    let [other, away] = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    let [leader, other, away] = cluster.roles().await;
     cluster.server(leader).put("old", "1").await;
     cluster
         .server(leader)
@@ -84,16 +86,15 @@ async fn a_member_that_was_away_for_too_long_gets_a_new_store() {
     assert_eq!(engine.log().vote(0), vote, "it keeps its word");
     drop(engine);
 
-    cluster.open(away).await;
-    cluster.joined(away).await;
-    let all = || Range { key: bytes("a"), range_end: bytes("z"), ..Range::default() };
+    cluster.serve(away).await;
+    let all = || range("a", "z");
     let got = cluster.store(away).range(all()).await.expect("read");
     assert_eq!(got, cluster.store(leader).range(all()).await.expect("read"));
     assert_eq!(got.answer.count, 151);
     // The returned member's history goes as far back as that of the others.
     let mut stream = cluster.store(away).watch_stream();
     let start_revision = cluster.store(leader).status().compacted + 1;
-    stream.create(WatchCreate { key: bytes("l00"), start_revision, ..WatchCreate::default() });
+    stream.create(watch("l00", "", start_revision));
     assert!(next(&mut stream).await.created);
     assert!(events(&next(&mut stream).await)[0].starts_with("put l00="));
     assert_eq!(cluster.store(away).policy(), cluster.store(leader).policy());
@@ -129,8 +130,7 @@ async fn users_that_are_older_than_the_history_keep_nobody_out() {
 #[tokio::test(start_paused = true)]
 async fn who_waits_for_a_store_raises_no_term_and_keeps_no_log() {
     let mut cluster = start(3).await;
-    let leader = cluster.leader().await;
-    let away = leader % 3 + 1;
+    let [leader, away, _] = cluster.roles().await;
     cluster.server(leader).put("old", "1").await;
     let term = cluster.store(leader).status().raft_term;
     cluster.kill(away).await;
@@ -143,8 +143,7 @@ async fn who_waits_for_a_store_raises_no_term_and_keeps_no_log() {
     let old = cluster.store(away).engine().log().bounds(0).expect("a log").last;
     cluster.network.cut(away, false);
     cluster.give_up(away).await;
-    cluster.join(away).await;
-    cluster.joined(away).await;
+    cluster.join_and_serve(away).await;
     assert_eq!(cluster.store(leader).status().raft_term, term);
     let log = cluster.store(away).engine().log();
     assert!(log.bounds(0).expect("a log").purged.1 >= old.1, "it begins behind the end of the old one");
@@ -161,41 +160,29 @@ async fn one_that_restarts_is_not_given_up_for_another() {
     cluster.kill(restarts).await;
     write(&cluster, leader, 50).await;
     forgotten(&cluster).await;
-    cluster.open(restarts).await;
-    cluster.joined(restarts).await;
+    cluster.serve(restarts).await;
     assert_eq!(cluster.server(restarts).get("l00", 0).await.expect("there").value.len(), 1_000);
     cluster.open(lost).await;
     cluster.give_up(lost).await;
-    cluster.join(lost).await;
-    cluster.joined(lost).await;
+    cluster.join_and_serve(lost).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_install_waits_for_space() {
-    let mut cluster = start(3).await;
-    let leader = cluster.leader().await;
-    let away = leader % 3 + 1;
-    cluster.kill(away).await;
-    write(&cluster, leader, 400).await;
-    forgotten(&cluster).await;
-    cluster.open(away).await;
-    cluster.give_up(away).await;
+    let (mut cluster, _, away) = left_behind().await;
     let disk = cluster.disks[usize::try_from(away - 1).expect("small")].clone();
     disk.set_free_bytes(Some(100_000));
     let copied = tokio::time::timeout(Duration::from_secs(30), cluster.copy_to(away)).await;
     assert!(copied.is_err(), "it does not fit");
     disk.set_free_bytes(None);
-    cluster.join(away).await;
-    cluster.joined(away).await;
+    cluster.join_and_serve(away).await;
     assert_eq!(cluster.server(away).get("l99", 0).await.expect("there").value.len(), 1_000);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_copy_starts_over_at_once_after_its_sources_were_silent_for_long() {
     let mut cluster = start(2).await;
-    for n in 0..60 {
-        cluster.server(1).put(&format!("/secrets/{n}"), &"v".repeat(300_000)).await;
-    }
+    cluster.server(1).fill((0..60).map(|n| format!("/secrets/{n}")), &"v".repeat(300_000)).await;
     tokio::time::sleep(Duration::from_secs(6)).await;
     let added = cluster.add(false).await.expect("added");
     // Otherwise all responses in flight could arrive before the silence.
@@ -230,14 +217,7 @@ async fn a_copy_starts_over_at_once_after_its_sources_were_silent_for_long() {
 
 #[tokio::test(start_paused = true)]
 async fn a_complete_image_outlasts_a_crash_a_force_and_its_sources() {
-    let mut cluster = start(3).await;
-    let leader = cluster.leader().await;
-    let away = leader % 3 + 1;
-    cluster.kill(away).await;
-    write(&cluster, leader, 400).await;
-    forgotten(&cluster).await;
-    cluster.open(away).await;
-    cluster.give_up(away).await;
+    let (mut cluster, _, away) = left_behind().await;
     let disk = cluster.disks[usize::try_from(away - 1).expect("small")].clone();
     let until_marked = async {
         while !String::from_utf8_lossy(&disk.file_bytes("REBUILD").expect("marked"))
@@ -251,9 +231,7 @@ async fn a_complete_image_outlasts_a_crash_a_force_and_its_sources() {
         () = cluster.copy_to(away) => panic!("the image was never recorded"),
         () = until_marked => {}
     }
-    for peer in (1..=3).filter(|id| *id != away) {
-        cluster.kill(peer).await;
-    }
+    cluster.kill_all((1..=3).filter(|id| *id != away)).await;
     assert!(raft::cancel_rebuild(&disk).expect_err("no force").to_string().contains("has a complete copy"));
     tokio::time::timeout(Duration::from_secs(30), cluster.copy_to(away)).await.expect("it needs no peer");
     assert!(copied(&cluster, away).revision() > 400);
@@ -262,22 +240,12 @@ async fn a_complete_image_outlasts_a_crash_a_force_and_its_sources() {
 #[tokio::test(start_paused = true)]
 async fn an_install_may_be_cut_off_at_any_step() {
     for delay in [0, 1, 4, 15, 60] {
-        let mut cluster = start(3).await;
-        let leader = cluster.leader().await;
-        let away = leader % 3 + 1;
-        cluster.kill(away).await;
-        write(&cluster, leader, 400).await;
-        forgotten(&cluster).await;
-        cluster.open(away).await;
-        cluster.give_up(away).await;
+        let (mut cluster, leader, away) = left_behind().await;
         let _ = tokio::time::timeout(Duration::from_millis(delay), cluster.copy_to(away)).await;
         // The snapshot's source restarts, and the log advances.
-        cluster.kill(leader).await;
-        cluster.open(leader).await;
-        cluster.joined(leader).await;
+        cluster.restart(leader).await;
         write(&cluster, leader, 100).await;
-        cluster.join(away).await;
-        cluster.joined(away).await;
+        cluster.join_and_serve(away).await;
         assert_eq!(cluster.server(away).get("l99", 0).await.expect("there").value.len(), 1_000);
     }
 }
@@ -287,14 +255,10 @@ async fn a_copy_goes_on_while_the_cluster_compacts() {
     let mut cluster = start(3).await;
     let leader = cluster.leader().await;
     // Enough data for ten snapshot chunks.
-    for n in 0..200 {
-        cluster.server(leader).put(&format!("k{n:03}"), &"v".repeat(50_000)).await;
-    }
+    cluster.server(leader).fill((0..200).map(|n| format!("k{n:03}")), &"v".repeat(50_000)).await;
     cluster.store(leader).compact(cluster.store(leader).revision()).await.expect("compacted");
     // These later writes are copied from the log, and compaction must not remove them either.
-    for n in 0..20 {
-        cluster.server(leader).put(&format!("k{n:03}"), &"u".repeat(50_000)).await;
-    }
+    cluster.server(leader).fill((0..20).map(|n| format!("k{n:03}")), &"u".repeat(50_000)).await;
     // Wait until the members count as healthy.
     tokio::time::sleep(Duration::from_secs(6)).await;
     let added = cluster.add(false).await.expect("added");
@@ -319,9 +283,8 @@ async fn a_copy_goes_on_while_the_cluster_compacts() {
         () = compacting => panic!("it begins anew for ever"),
     }
     hold(false);
-    cluster.open(added).await;
-    cluster.joined(added).await;
-    let all = || Range { key: bytes("a"), range_end: bytes("z"), ..Range::default() };
+    cluster.serve(added).await;
+    let all = || range("a", "z");
     let got = cluster.store(added).range(all()).await.expect("read");
     assert_eq!(got, cluster.store(leader).range(all()).await.expect("read"));
 }

@@ -23,9 +23,7 @@ async fn each_version_has_the_time_of_its_batch() {
     let mut want = Vec::new();
     for round in 1..=40 {
         // Several history points, and deletions in parts, which take one revision for many entries.
-        for number in 0..10 {
-            server.put(&format!("other/{number}"), &"x".repeat(2000)).await;
-        }
+        server.fill((0..10).map(|number| format!("other/{number}")), &"x".repeat(2000)).await;
         server.store.delete_range(delete("other/", "other0")).await.expect("deleted");
         NOW_MS.store(round * 1000, Ordering::Relaxed);
         let size = (round % 7 != 0).then_some(round);

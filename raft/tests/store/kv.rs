@@ -9,7 +9,7 @@ use raft::request::{
     CompareResult as Is, CompareTarget as Of, Put, Range, SortOrder, SortTarget, TxnOp, TxnOpAnswer,
 };
 
-use crate::harness::{Server, bytes, compare, delete, put, txn};
+use crate::harness::{Server, bytes, compare, delete, put, range, txn};
 
 #[tokio::test(start_paused = true)]
 async fn a_key_counts_its_versions_from_its_creation() {
@@ -37,7 +37,7 @@ async fn ranges_limit_filter_and_sort_as_etcd_does() {
     for key in ["c", "b", "e", "a", "d"] {
         server.put(key, key).await;
     }
-    let all = Range { key: bytes("a"), range_end: bytes("z"), ..Range::default() };
+    let all = range("a", "z");
     let keys = async |request: Range| {
         let answer = server.store.range(request).await.expect("range").answer;
         let keys: Vec<u8> = answer.kvs.iter().map(|pair| pair.key[0]).collect();
@@ -61,11 +61,7 @@ async fn ranges_limit_filter_and_sort_as_etcd_does() {
         (Range { sort_order: SortOrder::Descend, ..all.clone() }, ("edcba", false, 5), "keys backwards"),
         (Range { min_mod_revision: 4, max_mod_revision: 5, ..all.clone() }, ("ae", false, 5), "filters"),
         (Range { max_create_revision: 1, ..all.clone() }, ("", false, 5), "the count ignores filters"),
-        (
-            Range { key: bytes("z"), range_end: bytes("a"), ..Range::default() },
-            ("", false, 0),
-            "a reversed range",
-        ),
+        (range("z", "a"), ("", false, 0), "a reversed range"),
         (
             Range { key: bytes("c"), range_end: Bytes::from_static(&[0]), ..Range::default() },
             ("cde", false, 3),
@@ -82,7 +78,7 @@ async fn ranges_limit_filter_and_sort_as_etcd_does() {
 async fn a_transaction_is_one_revision_and_sees_its_own_writes() {
     let server = Server::open(&MemoryDisk::new()).await;
     server.put("x", "old").await;
-    let get = |key: &str| TxnOp::Range(Range { key: bytes(key), ..Range::default() });
+    let get = |key: &str| TxnOp::Range(range(key, ""));
     let request = txn(
         vec![compare("x", Is::Equal, Of::Value(bytes("old"))), compare("y", Is::Equal, Of::Version(0))],
         vec![get("y"), TxnOp::Put(put("y", "1")), get("y"), TxnOp::DeleteRange(delete("x", "")), get("x")],
@@ -134,7 +130,7 @@ async fn compares_are_evaluated_on_the_state_before() {
 async fn what_is_refused_changes_nothing() {
     let server = Server::open(&MemoryDisk::new()).await;
     server.put("a", "1").await;
-    let future = Range { key: bytes("a"), revision: 99, ..Range::default() };
+    let future = Range { revision: 99, ..range("a", "") };
     let with_future = txn(vec![], vec![TxnOp::Put(put("b", "1")), TxnOp::Range(future.clone())], vec![]);
     assert_eq!(
         server.store.txn(with_future).await,
@@ -165,7 +161,7 @@ async fn compaction_hides_older_revisions_and_no_others() {
     assert_eq!(server.store.compact(5).await, Err(Error::FutureRevision));
     assert_eq!(server.store.compact(3).await.expect("compact").revision, 4, "a compaction takes no revision");
     assert_eq!(server.store.compact(3).await, Err(Error::Compacted), "once is enough");
-    let at = |revision| Range { key: bytes("a"), revision, ..Range::default() };
+    let at = |revision| Range { revision, ..range("a", "") };
     assert_eq!(server.store.range(at(2)).await, Err(Error::Compacted));
     assert_eq!(
         server.get("a", 3).await.expect("there").value,
@@ -258,7 +254,7 @@ async fn a_transaction_that_writes_does_not_read_for_long() {
     for n in 0..70 {
         server.put(&format!("large{n}"), &value).await;
     }
-    let all = |keys_only| Range { key: bytes("l"), range_end: bytes("m"), keys_only, ..Range::default() };
+    let all = |keys_only| Range { keys_only, ..range("l", "m") };
     let request = |keys_only, write| {
         let write = Some(TxnOp::Put(put("k", "v"))).filter(|_| write);
         txn(vec![], write.into_iter().chain([TxnOp::Range(all(keys_only))]).collect(), vec![])

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use engine::disk::Disk as _;
-use raft::request::Range;
 use raft::{FormatVersion, Store};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -12,8 +11,8 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::harness::cluster::{Cluster, slot};
 use crate::harness::division::{spread, three};
 use crate::harness::logs::warnings_of;
-use crate::harness::{bytes, put};
-use crate::sets::{start, unstarted, until};
+use crate::harness::{put, range};
+use crate::sets::{unstarted, until};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The log retained for lagging members: about three segments.
@@ -54,7 +53,7 @@ impl Scene {
             Shape::OtherSet => (unstarted(), 3, &["z"]),
         };
         cluster.kept_log_bytes = KEPT_BYTES;
-        let cluster = start(cluster).await;
+        let cluster = cluster.started().await;
         let store = cluster.store(1);
         until("the version is raised", async || store.allows(FormatVersion::NEWEST)).await;
         if let Shape::Groups = shape {
@@ -114,7 +113,7 @@ impl Scene {
             reason = victim.failed() => panic!("{:?}: {reason}", self.shape),
             () = until("the victim follows", async || victim.revision() >= revision) => {}
         }
-        let all = || Range { key: bytes("a"), range_end: bytes("zz"), ..Range::default() };
+        let all = || range("a", "zz");
         assert_eq!(victim.range(all()).await.expect("read"), store.range(all()).await.expect("read"));
     }
 

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join3};
-use raft::request::{CompareResult, CompareTarget, Put, Range, TxnOp};
+use raft::request::{CompareResult, CompareTarget, Put, TxnOp};
 use tokio::time::{sleep, timeout};
 
 use crate::guards::clusters;
 use crate::harness::cluster::Cluster;
 use crate::harness::division::{told, watch_all};
-use crate::harness::{bytes, compare, delete, put, txn};
+use crate::harness::{bytes, compare, delete, put, range, txn};
 
 const LEASE: i64 = 7;
 
@@ -51,7 +51,7 @@ async fn only_the_writes_that_touch_its_keys_wait_for_a_large_revocation() {
         let revoked = revoked.expect("revoked").revision;
         assert!(unrelated < revoked && !saw_key, "{unrelated}, {revoked}, {saw_key}");
 
-        let all = Range { key: bytes("b0"), range_end: bytes("z"), ..Range::default() };
+        let all = range("b0", "z");
         let left = store.range(all).await.expect("listed").answer.kvs;
         let left = Vec::from_iter(left.into_iter().map(|kv| (kv.key, kv.create_revision > revoked)));
         let want =

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use engine::disk::MemoryDisk;
 use futures_util::future::join_all;
+use raft::Error;
 use raft::request::{LeaseGrant, Put};
-use raft::{Error, WatchCreate};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{Server, events, next, put};
+use crate::harness::{Server, events, next, put, watch};
 
 async fn attach(server: &Server, key: &str, lease: i64) {
     server.store.put(Put { lease, ..put(key, "v") }).await.expect("put");
@@ -24,11 +24,7 @@ async fn an_expired_lease_takes_its_keys_in_one_revision() {
     }
     server.put("c", "detached").await;
     let mut stream = server.store.watch_stream();
-    stream.create(WatchCreate {
-        key: crate::harness::bytes("a"),
-        range_end: crate::harness::bytes("z"),
-        ..WatchCreate::default()
-    });
+    stream.create(watch("a", "z", 0));
     next(&mut stream).await;
     tokio::time::sleep(Duration::from_millis(4_900)).await;
     assert!(server.get("a", 0).await.is_some(), "not before its time");

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use raft::request::{Alarm, AlarmKind, LeaseGrant, Member, MemberChange, Put, Range};
-use raft::{Division, Error, MemberRules, WatchCreate};
+use raft::request::{Alarm, AlarmKind, LeaseGrant, Member, MemberChange, Put};
+use raft::{Division, Error, MemberRules};
 use tokio::time::Instant;
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, delete, events, next, put, wait_while};
+use crate::harness::{bytes, delete, events, next, put, range, wait_while, watch, watching};
 
 /// Rules that allow a membership change without waiting for the members to be healthy.
 const AT_ONCE: MemberRules = MemberRules { strict: false, learners_max: 1 };
@@ -29,8 +29,7 @@ async fn ends(cluster: &Cluster, id: u64) {
 /// Adds and starts a member, and waits until it is a voter. Returns its id.
 async fn grow(cluster: &mut Cluster) -> u64 {
     let id = cluster.add(false).await.expect("added");
-    cluster.join(id).await;
-    cluster.joined(id).await;
+    cluster.join_and_serve(id).await;
     let all: Vec<u64> = cluster.store(id).members().iter().map(|member| member.id).collect();
     cluster.decided_by(&all).await;
     id
@@ -57,12 +56,10 @@ async fn a_member_finds_one_that_came_after_what_it_knows() {
         cluster.network.cut(3, true);
         cluster.leader().await;
         cluster.server(left).put("k", "acknowledged by two").await;
-        cluster.kill(lost).await;
-        cluster.kill(left).await;
+        cluster.kill_all([lost, left]).await;
         cluster.network.cut(3, false);
-        cluster.open(left).await;
-        cluster.joined(left).await;
-        let read = cluster.store(3).range(Range { key: bytes("k"), ..Range::default() }).await.expect("read");
+        cluster.serve(left).await;
+        let read = cluster.store(3).range(range("k", "")).await.expect("read");
         assert_eq!(read.answer.kvs[0].value, bytes("acknowledged by two"), "without {lost}");
     }
 }
@@ -74,17 +71,10 @@ async fn a_newcomer_serves_once_it_votes_in_every_group() {
     let division = Division { groups: 3, boundaries: ["a", "k005", "m"].map(str::to_owned).into() };
     let mut cluster = Cluster::divided(2, &division);
     cluster.rules = AT_ONCE;
-    cluster.open(1).await;
-    cluster.open(2).await;
-    cluster.joined(1).await;
-    cluster.joined(2).await;
+    cluster.serve_all(1..=2).await;
     let home = cluster.leader().await;
     let other = 3 - home;
-    cluster.store(home).group_lead(1, other).await.expect("told");
-    wait_while(Duration::from_millis(20), || {
-        cluster.store(home).groups().expect("they are known")[1].leader != other
-    })
-    .await;
+    cluster.lead(home, 1, other).await;
     assert_eq!(cluster.add(false).await, Ok(3));
     cluster.copy_to(3).await;
     cluster.network.hold(other, 3, true);
@@ -106,11 +96,8 @@ async fn a_newcomer_serves_once_it_votes_in_every_group() {
 async fn grow_and_shrink(division: &Division) {
     let mut cluster = Cluster::divided(1, division);
     cluster.rules = AT_ONCE;
-    cluster.open(1).await;
-    cluster.joined(1).await;
-    for n in 0..200 {
-        cluster.server(1).put(&format!("k{n:03}"), &"v".repeat(1_000)).await;
-    }
+    cluster.serve(1).await;
+    cluster.server(1).fill((0..200).map(|n| format!("k{n:03}")), &"v".repeat(1_000)).await;
     let lease = cluster.server(1).grant(5, 1_000).await;
     let leased = Put { lease, ..put("leased", "x") };
     cluster.store(1).put(leased).await.expect("put");
@@ -122,21 +109,14 @@ async fn grow_and_shrink(division: &Division) {
 
     for id in [2, 3] {
         assert_eq!(grow(&mut cluster).await, id);
-        let all = Range { key: bytes("k"), range_end: bytes("l"), ..Range::default() };
+        let all = range("k", "l");
         let got = cluster.store(id).range(all).await.expect("read").answer;
         assert_eq!((got.count, got.kvs.len()), (199, 199), "at {id}");
         assert!(got.kvs.iter().skip(1).all(|kv| kv.value.len() == 1_000 && kv.version == 1), "at {id}");
         let held = cluster.store(id).lease_time_to_live(lease, true).await.expect("there").answer;
         assert_eq!(held.keys, [bytes("leased")], "at {id}");
         // The new member's history goes as far back as that of the others.
-        let mut stream = cluster.store(id).watch_stream();
-        stream.create(WatchCreate {
-            key: bytes("k"),
-            range_end: bytes("l"),
-            start_revision: deleted,
-            ..WatchCreate::default()
-        });
-        assert!(next(&mut stream).await.created);
+        let mut stream = watching(cluster.store(id), watch("k", "l", deleted)).await;
         let mut told = events(&next(&mut stream).await);
         told.extend(events(&next(&mut stream).await));
         assert_eq!(told, [format!("del k000@{deleted}"), format!("put k001=new@{updated}")]);
@@ -146,8 +126,7 @@ async fn grow_and_shrink(division: &Division) {
     cluster.kill(leader).await;
     let other = leader % 3 + 1;
     let revision = cluster.server(other).put("a", "1").await;
-    cluster.open(leader).await;
-    cluster.joined(leader).await;
+    cluster.serve(leader).await;
     assert_eq!(cluster.server(leader).get("a", 0).await.expect("there").mod_revision, revision);
 
     for (gone, left) in [(3, &[1, 2][..]), (1, &[2])] {
@@ -158,9 +137,7 @@ async fn grow_and_shrink(division: &Division) {
         cluster.server(2).put("a", "2").await;
     }
     // The last member is a quorum by itself, also after a restart.
-    cluster.kill(2).await;
-    cluster.open(2).await;
-    cluster.joined(2).await;
+    cluster.restart(2).await;
     assert_eq!(cluster.server(2).get("a", 0).await.expect("there").value, bytes("2"));
     assert_eq!(change(&cluster, MemberChange::Remove(2)).await, Err(Error::NotEnoughMembers));
 }
@@ -182,8 +159,7 @@ async fn a_member_that_never_comes_stops_nobody() {
     // With a third member, two of three would be unstarted.
     assert_eq!(cluster.add(false).await, Err(Error::NotEnoughMembers));
     // The late member still gets everything that was written meanwhile.
-    cluster.join(id).await;
-    cluster.joined(id).await;
+    cluster.join_and_serve(id).await;
     cluster.decided_by(&[1, 2]).await;
     assert_eq!(cluster.server(2).get("k299", 0).await.expect("there").value.len(), 1_000);
     // Now both members are needed, for reads too.
@@ -225,8 +201,7 @@ async fn members_change_while_everybody_writes() {
     let (written, longest) = writer.await.expect("no error");
     assert!(written > 100 && longest < Duration::from_millis(500), "{written} writes, one took {longest:?}");
     cluster.decided_by(&[1, 2, 3]).await;
-    let all =
-        |id| cluster.store(id).range(Range { key: bytes("w"), range_end: bytes("x"), ..Range::default() });
+    let all = |id| cluster.store(id).range(range("w", "x"));
     let (here, there) = (all(1).await.expect("read"), all(3).await.expect("read"));
     assert_eq!(here, there);
     assert_eq!(here.revision, 1 + written);
@@ -235,15 +210,12 @@ async fn members_change_while_everybody_writes() {
 #[tokio::test(start_paused = true)]
 async fn a_learner_gets_its_vote_once_it_is_ready() {
     let mut cluster = Cluster::start_with(1, AT_ONCE).await;
-    for n in 0..50 {
-        cluster.server(1).put(&format!("k{n}"), "v").await;
-    }
+    cluster.server(1).fill((0..50).map(|n| format!("k{n}")), "v").await;
     let id = cluster.add(true).await.expect("added");
     assert_eq!(cluster.add(true).await, Err(Error::TooManyLearners));
     assert_eq!(change(&cluster, MemberChange::Promote(id)).await, Err(Error::LearnerNotReady));
     assert_eq!(change(&cluster, MemberChange::Promote(77)).await, Err(Error::MemberNotFound));
-    cluster.join(id).await;
-    cluster.joined(id).await;
+    cluster.join_and_serve(id).await;
     assert!(cluster.store(id).is_learner() && !cluster.store(1).is_learner());
     assert_eq!(cluster.store(id).status().leader, 1);
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -262,8 +234,7 @@ async fn what_could_lose_the_majority_is_refused() {
     let add = |url: &str| {
         MemberChange::Add(Member { id: 90, peer_urls: vec![url.to_owned()], ..Member::default() })
     };
-    let leader = cluster.leader().await;
-    let [second, third] = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    let [leader, second, third] = cluster.roles().await;
     for (asked, want, why) in [
         (add("http://m90"), Error::Unhealthy, "they have just met"),
         (MemberChange::Remove(second), Error::Unhealthy, "nor may one go"),
@@ -328,15 +299,13 @@ async fn a_leader_may_die_at_any_step() {
     // Milliseconds from the request until the leader is killed.
     for delay in [0, 1, 3, 8, 20, 60] {
         let mut cluster = Cluster::start_with(3, AT_ONCE).await;
-        let leader = cluster.leader().await;
-        let gone = leader % 3 + 1;
+        let [leader, gone, _] = cluster.roles().await;
         let store = cluster.store(leader).clone();
         let removing = tokio::spawn(async move { store.member_change(MemberChange::Remove(gone)).await });
         tokio::time::sleep(Duration::from_millis(delay)).await;
         cluster.kill(leader).await;
         removing.abort();
-        cluster.open(leader).await;
-        cluster.joined(leader).await;
+        cluster.serve(leader).await;
         let members: Vec<u64> = cluster.store(leader).members().iter().map(|member| member.id).collect();
         cluster.decided_by(&members).await;
         if members.len() == 2 {
@@ -350,9 +319,7 @@ async fn a_leader_may_die_at_any_step() {
 async fn a_newcomer_or_its_leader_may_die_at_any_step() {
     for delay in [0, 1, 4, 15, 60] {
         let mut cluster = Cluster::start_with(1, AT_ONCE).await;
-        for n in 0..100 {
-            cluster.server(1).put(&format!("k{n}"), &"v".repeat(1_000)).await;
-        }
+        cluster.server(1).fill((0..100).map(|n| format!("k{n}")), &"v".repeat(1_000)).await;
         let id = cluster.add(false).await.expect("added");
         // An interrupted install starts over.
         let _ = tokio::time::timeout(Duration::from_millis(delay), cluster.copy_to(id)).await;
@@ -375,8 +342,7 @@ async fn a_newcomer_or_its_leader_may_die_at_any_step() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_goes_takes_its_alarm_along() {
     let mut cluster = Cluster::start_with(3, AT_ONCE).await;
-    let leader = cluster.leader().await;
-    let gone = leader % 3 + 1;
+    let [leader, gone, _] = cluster.roles().await;
     let alarm = Alarm { member: gone, kind: AlarmKind::NoSpace };
     cluster.store(leader).alarm_raise(alarm).await.expect("raised");
     assert_eq!(cluster.store(leader).put(put("a", "1")).await.map(|at| at.revision), Err(Error::NoSpace));
@@ -407,20 +373,14 @@ async fn leases_go_on_through_changes_of_members() {
 #[tokio::test(start_paused = true)]
 async fn the_one_that_is_left_goes_on_alone() {
     let mut cluster = Cluster::start_with(3, AT_ONCE).await;
-    for n in 0..100 {
-        cluster.server(1).put(&format!("k{n}"), &"v".repeat(1_000)).await;
-    }
+    cluster.server(1).fill((0..100).map(|n| format!("k{n}")), &"v".repeat(1_000)).await;
     let lease = cluster.server(1).grant(5, 1_000).await;
-    let leader = cluster.leader().await;
-    let (left, lost) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let [leader, left, lost] = cluster.roles().await;
     let revision = cluster.server(left).put("last", "1").await;
-    cluster.kill(leader).await;
-    cluster.kill(lost).await;
-    cluster.kill(left).await;
+    cluster.kill_all([leader, lost, left]).await;
 
     cluster.forces_new_cluster = true;
-    cluster.open(left).await;
-    cluster.joined(left).await;
+    cluster.serve(left).await;
     cluster.decided_by(&[left]).await;
     let members = |cluster: &Cluster| -> Vec<u64> {
         cluster.store(left).members().iter().map(|member| member.id).collect()
@@ -456,12 +416,7 @@ async fn a_forced_member_with_a_slow_disk_ignores_its_running_old_cluster() {
         let division = Division { groups, ..Division::default() };
         let mut cluster = Cluster::divided(3, &division);
         cluster.rules = AT_ONCE;
-        for id in 1..=3 {
-            cluster.open(id).await;
-        }
-        for id in 1..=3 {
-            cluster.joined(id).await;
-        }
+        cluster.serve_all(1..=3).await;
         let forced = cluster.leader().await;
         let revision = cluster.server(forced).put("common", "1").await;
         cluster.kill(forced).await;
@@ -471,8 +426,7 @@ async fn a_forced_member_with_a_slow_disk_ignores_its_running_old_cluster() {
             change(&cluster, MemberChange::Remove(forced)).await.expect("removed");
         } else if old == HasUnknownLeader {
             let new = cluster.add(false).await.expect("added");
-            cluster.join(new).await;
-            cluster.joined(new).await;
+            cluster.join_and_serve(new).await;
             cluster.store(leader).move_leader(new).await.expect("moved");
         }
 

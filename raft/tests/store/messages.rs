@@ -6,28 +6,21 @@
 
 use std::time::Duration;
 
-use raft::request::Range;
-use raft::{FormatVersion, WatchCreate};
+use raft::FormatVersion;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, events, next, put};
+use crate::harness::{events, next, put, range, watch, watching};
 
 const GAP: Duration = Duration::from_millis(2);
 
 /// A cluster at rest, its leader and its followers.
 async fn start() -> (Cluster, u64, [u64; 2]) {
-    let mut cluster = Cluster::new(3);
-    for id in 1..=3 {
-        cluster.open(id).await;
-    }
-    for id in 1..=3 {
-        cluster.joined(id).await;
-    }
+    let cluster = Cluster::start(3).await;
     sleep(Duration::from_secs(2)).await;
     assert!((1..=3).all(|id| cluster.store(id).allows(FormatVersion::NEWEST)));
-    let leader = cluster.leader().await;
-    (cluster, leader, [leader % 3 + 1, (leader + 1) % 3 + 1])
+    let [leader, followers @ ..] = cluster.roles::<3>().await;
+    (cluster, leader, followers)
 }
 
 /// The messages of all members for each of 50 requests, rounded down: heartbeats add a few percent.
@@ -54,10 +47,6 @@ async fn write_often(cluster: &Cluster, leader: u64) -> i64 {
     revision
 }
 
-fn watch_a() -> WatchCreate {
-    WatchCreate { key: bytes("a"), ..WatchCreate::default() }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_write_costs_a_notice_only_for_followers_with_watchers() {
     for (watching, want, why) in
@@ -67,7 +56,7 @@ async fn a_write_costs_a_notice_only_for_followers_with_watchers() {
         let mut streams: Vec<_> =
             followers[..watching].iter().map(|id| cluster.store(*id).watch_stream()).collect();
         for stream in &mut streams {
-            stream.create(watch_a());
+            stream.create(watch("a", "", 0));
             assert!(next(stream).await.created);
         }
         let write = async || _ = cluster.server(leader).put("b", "v").await;
@@ -111,9 +100,7 @@ async fn no_request_at_a_follower_waits_for_a_delayed_notice() {
     }
 
     let revision = write_often(&cluster, leader).await;
-    let mut stream = server.store.watch_stream();
-    stream.create(WatchCreate { start_revision: revision + 1, ..watch_a() });
-    assert!(next(&mut stream).await.created);
+    let mut stream = watching(&server.store, watch("a", "", revision + 1)).await;
     for _ in 0..5 {
         let began = Instant::now();
         let revision = cluster.server(leader).put("a", "x").await;
@@ -151,7 +138,7 @@ async fn acknowledgements_that_were_sent_before_a_read_do_not_confirm_it() {
     sleep(GAP).await;
     // From here on the followers could elect another leader, unnoticed.
     followers.into_iter().for_each(|id| network.hold(leader, id, true));
-    let read = tokio::spawn(async move { store.range(Range { key: bytes("a"), ..Range::default() }).await });
+    let read = tokio::spawn(async move { store.range(range("a", "")).await });
     for id in followers {
         sleep(GAP).await;
         network.hold(id, leader, false);

@@ -12,13 +12,13 @@ use raft::{Error, MemberRules, WatchStream};
 use tokio::time::Instant;
 
 use crate::harness::cluster::Cluster;
-use crate::harness::division::{owners, spread, started, three, to, told, watch_all};
-use crate::harness::{Server, bytes, compare, events, next, put, silent, txn, wait_while};
+use crate::harness::division::{owners, settled, spread, started, three, to, told, watch_all};
+use crate::harness::{Server, bytes, compare, events, next, put, range, silent, txn, wait_while};
 
 /// Reads a key with retries, because a member needs a moment to recover from a partition.
 async fn get_at_last(server: &Server, key: &str) -> String {
     for _ in 0..100 {
-        if let Ok(read) = server.store.range(Range { key: bytes(key), ..Range::default() }).await {
+        if let Ok(read) = server.store.range(range(key, "")).await {
             return String::from_utf8_lossy(&read.answer.kvs[0].value).into_owned();
         }
     }
@@ -73,8 +73,7 @@ async fn a_watch_is_resumed_right_behind_what_it_was_told() {
 /// Guards against progress that covers more keys than were waited for (cockroach#44077).
 #[tokio::test(start_paused = true)]
 async fn progress_claims_nothing_that_a_group_still_owes() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     let mut watching = watch_all(cluster.server(3), 2);
     assert!(next(&mut watching).await.created);
     // Member 3 receives the home log, but not the log of the group of `b`.
@@ -91,8 +90,7 @@ async fn progress_claims_nothing_that_a_group_still_owes() {
 /// (cockroach#119543).
 #[tokio::test(start_paused = true)]
 async fn progress_goes_on_through_every_change_and_never_back() {
-    let mut cluster = started().await;
-    spread(&cluster).await;
+    let mut cluster = settled().await;
     let mut watching = watch_all(cluster.server(3), 2);
     let mut last = 1;
     for step in ["move", "merge", "no leader of `c`", "no home leader", "another member"] {
@@ -102,11 +100,7 @@ async fn progress_goes_on_through_every_change_and_never_back() {
                 drop(cluster.store(1).range_change(RangeChange::Merge(bytes("c"))).await.expect("merged"))
             }
             "no leader of `c`" => {
-                cluster.store(1).group_lead(2, 2).await.expect("told");
-                wait_while(Duration::from_millis(20), || {
-                    cluster.store(1).groups().expect("they are known")[2].leader != 2
-                })
-                .await;
+                cluster.lead(1, 2, 2).await;
                 cluster.network.cut(2, true);
             }
             "no home leader" => {
@@ -120,8 +114,7 @@ async fn progress_goes_on_through_every_change_and_never_back() {
                 // A member can be added only after all have been connected for a while.
                 tokio::time::sleep(Duration::from_secs(10)).await;
                 let id = cluster.add(false).await.expect("added");
-                cluster.join(id).await;
-                cluster.joined(id).await;
+                cluster.join_and_serve(id).await;
             }
         }
         // A write that races with the change may need a retry.
@@ -140,14 +133,13 @@ async fn progress_goes_on_through_every_change_and_never_back() {
 /// Guards against a range's former owner serving stale reads (tikv#8034).
 #[tokio::test(start_paused = true)]
 async fn a_former_owner_that_knows_nothing_answers_nothing() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     cluster.server(1).put("b", "old").await;
     cluster.store(2).linearizable_barrier().await.expect("it has it too");
     cluster.network.cut(2, true);
     cluster.store(1).range_change(to("b", 2)).await.expect("moved, once another leads its group");
     cluster.server(1).put("b", "new").await;
-    let get = Range { key: bytes("b"), ..Range::default() };
+    let get = range("b", "");
     cluster.store(2).range(get.clone()).await.expect_err("nobody confirms it");
     let local = cluster.store(2).range(Range { serializable: true, ..get }).await.expect("as it was");
     assert_eq!(&local.answer.kvs[0].value[..], b"old");
@@ -158,8 +150,7 @@ async fn a_former_owner_that_knows_nothing_answers_nothing() {
 /// A failed merge left a marker, which a slow replica mistook for that of the next merge (tikv#6460).
 #[tokio::test(start_paused = true)]
 async fn what_a_lost_leader_had_locked_is_free_with_the_next() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     cluster.server(1).put("b", "1").await;
     // The home leader never hears that `b` is locked.
     cluster.network.hold(2, 1, true);
@@ -182,8 +173,7 @@ async fn what_a_lost_leader_had_locked_is_free_with_the_next() {
 /// Guards against a lock request that is not resent after the group's leader dies (model: `noresend`).
 #[tokio::test(start_paused = true)]
 async fn a_transaction_outlives_the_leader_of_its_group() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     cluster.network.cut(2, true);
     let puts = ["a", "b", "c"].map(|key| TxnOp::Put(put(key, "x"))).to_vec();
     let answer = cluster.store(1).txn(txn(Vec::new(), puts, Vec::new())).await;
@@ -193,8 +183,7 @@ async fn a_transaction_outlives_the_leader_of_its_group() {
 /// Guards against a lock that takes effect before its group has committed it (model: `early`).
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_its_group_never_agreed_on_holds_nobody() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     cluster.server(1).put("b", "1").await;
     // The leader of `b` can receive but not send. It takes the lock, and is then replaced.
     for to in [1, 3] {
@@ -216,28 +205,18 @@ async fn a_lock_that_its_group_never_agreed_on_holds_nobody() {
     assert_eq!(of_b.iter().position(|event| **event == want), both.answer.succeeded.then_some(1), "{told:?}");
 }
 
-/// Transfers a group's leadership to `member`, and waits for the transfer.
-async fn lead(cluster: &Cluster, group: usize, member: u64) {
-    cluster.store(2).group_lead(u32::try_from(group).expect("small"), member).await.expect("told");
-    wait_while(Duration::from_millis(20), || {
-        cluster.store(2).groups().expect("they are known")[group].leader != member
-    })
-    .await;
-}
-
 /// Guards against a group's new leader evaluating requests on older state than its predecessor saw (model:
 /// `nofloor`).
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_behind_decides_nothing() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     cluster.server(1).put("b", "1").await;
     cluster.store(3).linearizable_barrier().await.expect("it has that");
     // Member 3 receives nothing from the home leader, so it misses this transaction.
     cluster.network.hold(1, 3, true);
     let both = ["a", "b"].map(|key| TxnOp::Put(put(key, "2"))).to_vec();
     cluster.store(2).txn(txn(Vec::new(), both, Vec::new())).await.expect("it runs");
-    lead(&cluster, 1, 3).await;
+    cluster.lead(2, 1, 3).await;
     let late = cluster.store(2).put(put("b", "3"));
     tokio::pin!(late);
     tokio::time::timeout(Duration::from_millis(300), &mut late).await.expect_err("it knows too little");
@@ -249,8 +228,7 @@ async fn a_leader_that_is_behind_decides_nothing() {
 /// Guards against a group's new leader forgetting the locks (model: `forget`).
 #[tokio::test(start_paused = true)]
 async fn a_lock_outlives_the_leader_that_took_it() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     cluster.server(1).put("b", "1").await;
     // Stall the lock request to the leader of `c`.
     cluster.network.hold(1, 3, true);
@@ -259,7 +237,7 @@ async fn a_lock_outlives_the_leader_that_took_it() {
     let both = cluster.store(1).txn(txn(vec![is_first], both, Vec::new()));
     let late = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        lead(&cluster, 1, 1).await;
+        cluster.lead(2, 1, 1).await;
         let late = cluster.store(2).put(put("b", "3"));
         tokio::pin!(late);
         tokio::time::timeout(Duration::from_millis(300), &mut late).await.expect_err("the key is locked");
@@ -275,8 +253,7 @@ async fn a_lock_outlives_the_leader_that_took_it() {
 /// `openrace`, `onephase`).
 #[tokio::test(start_paused = true)]
 async fn no_key_is_attached_to_a_lease_that_is_ending() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     let lease = cluster.server(1).grant(7, 60).await;
     for key in ["a", "b", "c"] {
         cluster.store(1).put(Put { lease, ..put(key, "x") }).await.expect("attached");
@@ -294,7 +271,7 @@ async fn no_key_is_attached_to_a_lease_that_is_ending() {
         [home, other].map(|put| put.map(drop)),
         [Err(Error::LeaseNotFound), Err(Error::LeaseNotFound)]
     );
-    let all = Range { key: bytes("a"), range_end: bytes("d"), ..Range::default() };
+    let all = range("a", "d");
     assert_eq!(cluster.store(3).range(all).await.expect("read").answer.count, 0);
 }
 
@@ -302,8 +279,7 @@ async fn no_key_is_attached_to_a_lease_that_is_ending() {
 /// covers yet (models: `wnoflush`, `applied_state`).
 #[tokio::test(start_paused = true)]
 async fn what_has_no_revision_yet_outlives_a_crash_of_all() {
-    let mut cluster = started().await;
-    spread(&cluster).await;
+    let mut cluster = settled().await;
     let keys = ["b", "b1", "b2", "b3"];
     let put_all = |at: &Server, value: &str| {
         join_all(keys.map(|key| {
@@ -321,26 +297,14 @@ async fn what_has_no_revision_yet_outlives_a_crash_of_all() {
     let unnumbered = put_all(cluster.server(2), "2");
     tokio::time::timeout(Duration::from_millis(300), unnumbered).await.expect_err("nobody gives revisions");
     assert!(cluster.store(2).groups().expect("they are known")[1].waiting > 0);
-    for id in 1..=3 {
-        cluster.kill(id).await;
-    }
-    for id in 1..=3 {
-        cluster.open(id).await;
-    }
-    for id in 1..=3 {
-        cluster.joined(id).await;
-    }
+    cluster.kill_all(1..=3).await;
+    cluster.serve_all(1..=3).await;
     let last = put_all(cluster.server(1), "3").await;
     let last = last.iter().map(|put| put.as_ref().expect("put").revision).max();
     assert_eq!(last, Some(1 + 12 * 4), "each once");
     for key in keys {
         assert_eq!(cluster.server(3).get(key, 0).await.expect("written").version, 12, "{key}");
     }
-}
-
-/// Terms of all groups, as a member knows them.
-fn terms(cluster: &Cluster) -> Vec<u64> {
-    cluster.store(1).groups().expect("they are known").iter().map(|group| group.term).collect()
 }
 
 /// A member that restarted with a thousand idle groups started a thousand elections (cockroach#37906).
@@ -351,15 +315,14 @@ async fn a_member_that_comes_back_disturbs_no_group() {
         cluster.store(1).group_add().await.expect("it begins");
     }
     spread_to_first(&cluster).await;
-    let before = terms(&cluster);
+    let before = cluster.terms(1);
     for _ in 0..3 {
         cluster.kill(3).await;
         tokio::time::sleep(Duration::from_secs(3)).await;
-        cluster.open(3).await;
-        cluster.joined(3).await;
+        cluster.serve(3).await;
         tokio::time::sleep(Duration::from_secs(3)).await;
     }
-    assert_eq!(terms(&cluster), before);
+    assert_eq!(cluster.terms(1), before);
 }
 
 /// Has the first member lead all groups.
@@ -389,8 +352,7 @@ async fn spread_to_first(cluster: &Cluster) {
 /// separately.
 #[tokio::test(start_paused = true)]
 async fn whoever_is_behind_reads_the_disk_once_for_many_cuts() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     cluster.network.hold(1, 3, true);
     let mut last = 0;
     for n in 0..300 {
@@ -406,8 +368,7 @@ async fn whoever_is_behind_reads_the_disk_once_for_many_cuts() {
 /// no watchers at first, and the revisions had been compacted since.
 #[tokio::test(start_paused = true)]
 async fn watches_go_on_behind_what_was_compacted_before_they_were_told() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     // The home log arrives in one batch, and its application waits for the log of `b`.
     (1..=2).for_each(|id| cluster.network.hold(id, 3, true));
     assert_eq!(cluster.server(1).put("b", "x").await, 2);
@@ -461,8 +422,7 @@ async fn no_group_stands_still_while_two_members_do_not_hear_each_other() {
 /// transaction in another group still saw it after its deletion.
 #[tokio::test(start_paused = true)]
 async fn what_was_attached_before_a_lease_ended_stands_still_for_that_too() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     let lease = cluster.server(1).grant(7, 60).await;
     cluster.store(1).put(Put { lease, ..put("b", "x") }).await.expect("attached");
     let pause = || tokio::time::sleep(Duration::from_millis(100));
@@ -504,8 +464,7 @@ async fn what_was_attached_before_a_lease_ended_stands_still_for_that_too() {
 /// Regression: a key whose group had no leader blocked all other attachments to the same lease.
 #[tokio::test(start_paused = true)]
 async fn keys_are_attached_to_a_lease_side_by_side() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     let lease = cluster.server(1).grant(7, 60).await;
     let attach = |key| cluster.store(1).put(Put { lease, ..put(key, "x") });
     cluster.network.cut(3, true);
@@ -523,8 +482,7 @@ async fn keys_are_attached_to_a_lease_side_by_side() {
 /// Regression: a partitioned former leader still denied requests that had been permitted since.
 #[tokio::test(start_paused = true)]
 async fn a_former_leader_forbids_nothing() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     let (root, bob, role) = ("root".to_owned(), "bob".to_owned(), "r".to_owned());
     for change in [
         AuthChange::AddUser { name: root.clone(), password: Some(bytes("1")) },
@@ -553,12 +511,7 @@ async fn a_former_leader_forbids_nothing() {
 async fn whoever_leaves_lets_anybody_lead() {
     let mut cluster = Cluster::divided(4, &three());
     cluster.rules = MemberRules { strict: false, ..MemberRules::default() };
-    for id in 1..=4 {
-        cluster.open(id).await;
-    }
-    for id in 1..=4 {
-        cluster.joined(id).await;
-    }
+    cluster.serve_all(1..=4).await;
     spread(&cluster).await;
     cluster.kill(3).await;
     cluster.store(1).member_change(MemberChange::Remove(2)).await.expect("removed");

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use raft::request::{LeaseGrant, Range};
+use raft::request::LeaseGrant;
 use raft::{Error, WatchCreate};
 use tokio::time::Instant;
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, division, events, next, put, silent, wait_while};
+use crate::harness::{bytes, division, events, next, put, range, silent, wait_while, watching};
 
 /// The two members that do not lead.
 fn others(leader: u64) -> [u64; 2] {
@@ -16,15 +16,9 @@ fn others(leader: u64) -> [u64; 2] {
 
 /// Starts three members whose peer traffic is recorded.
 async fn recorded() -> Cluster {
-    let mut cluster = Cluster::new(3);
+    let cluster = Cluster::new(3);
     cluster.network.record();
-    for id in 1..=3 {
-        cluster.open(id).await;
-    }
-    for id in 1..=3 {
-        cluster.joined(id).await;
-    }
-    cluster
+    cluster.started().await
 }
 
 /// Retries a put at member `id` until it succeeds. Returns the time taken.
@@ -90,8 +84,7 @@ async fn members_elect_and_serve_at_round_trips_of_up_to_an_election_timeout() {
 #[tokio::test(start_paused = true)]
 async fn a_distant_follower_completes_the_quorum_when_the_near_one_fails() {
     let mut cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let [near, distant] = others(leader);
+    let [leader, near, distant] = cluster.roles().await;
     cluster.network.delay(distant, Duration::from_millis(200));
     cluster.server(distant).put("k", "before").await;
     cluster.kill(near).await;
@@ -180,9 +173,7 @@ async fn who_is_behind_but_hears_its_leader_does_not_stand() {
     cluster.kill(behind).await;
     // The follower's missing entries are only on the leader's disk, whose reads are stalled.
     cluster.server(leader).disk_reads.send_replace(false);
-    for n in 0..100 {
-        cluster.server(leader).put(&format!("k{n}"), &"v".repeat(1_000)).await;
-    }
+    cluster.server(leader).fill((0..100).map(|n| format!("k{n}")), &"v".repeat(1_000)).await;
     cluster.open(behind).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert!(cluster.store(behind).revision() < cluster.store(leader).revision(), "it is behind");
@@ -198,8 +189,7 @@ async fn who_is_behind_but_hears_its_leader_does_not_stand() {
 async fn a_hand_over_whose_votes_are_lost_ends_well() {
     let cluster = Cluster::start(3).await;
     for round in 0..6 {
-        let leader = cluster.leader().await;
-        let [to, third] = others(leader);
+        let [leader, to, third] = cluster.roles().await;
         // The transferee campaigns in a higher term, but its vote requests are stalled.
         cluster.network.hold(to, leader, true);
         cluster.network.hold(to, third, true);
@@ -272,9 +262,8 @@ async fn progress_of_a_quiet_watch_is_answered_at_once_at_any_member() {
     let cluster = Cluster::start(3).await;
     for id in 1..=3 {
         let revision = cluster.server(id).put("busy", "1").await;
-        let mut stream = cluster.store(id).watch_stream();
-        stream.create(WatchCreate { key: bytes("quiet"), ..WatchCreate::default() });
-        assert!(next(&mut stream).await.created);
+        let mut stream =
+            watching(cluster.store(id), WatchCreate { key: bytes("quiet"), ..WatchCreate::default() }).await;
         stream.progress();
         let progress = next(&mut stream).await;
         assert_eq!((progress.watch_id, progress.revision), (-1, revision), "at {id}");
@@ -366,7 +355,7 @@ async fn whoever_asked_a_leader_and_takes_its_place_does_not_wait_for_it() {
         }
         let read = |id: u64| {
             let store = cluster.store(id).clone();
-            tokio::spawn(async move { store.range(Range { key: bytes("a"), ..Range::default() }).await })
+            tokio::spawn(async move { store.range(range("a", "")).await })
         };
         let reads = others.map(read);
         wait_while(Duration::from_millis(10), || !others.contains(&cluster.store(others[0]).status().leader))

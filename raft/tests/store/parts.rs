@@ -16,9 +16,7 @@ use crate::harness::cluster::Cluster;
 use crate::harness::{Server, bytes, compare, delete, events, next, put, silent, txn, wait_while};
 
 async fn fill(server: &Server, prefix: &str, keys: usize) {
-    for n in 0..keys {
-        server.put(&format!("{prefix}{n:03}"), "v").await;
-    }
+    server.fill((0..keys).map(|n| format!("{prefix}{n:03}")), "v").await;
 }
 
 async fn count(store: &Store, key: &str, end: &str, revision: i64) -> i64 {
@@ -210,8 +208,7 @@ async fn a_crash_between_parts_leaves_nothing_of_it() {
 async fn a_leader_lost_between_parts_takes_them_with_it() {
     let mut cluster = Cluster::start(3).await;
     for round in 0..6 {
-        let leader = cluster.leader().await;
-        let other = leader % 3 + 1;
+        let [leader, other, _] = cluster.roles().await;
         fill(cluster.server(leader), "d", 100).await;
         let (store, before) =
             (cluster.store(leader).clone(), cluster.store(leader).status().raft_applied_index);
@@ -224,8 +221,7 @@ async fn a_leader_lost_between_parts_takes_them_with_it() {
             assert_eq!(count(cluster.store(other), "d", "e", 0).await, 100, "round {round}");
             let deleted = cluster.store(other).delete_range(delete("d", "e")).await.expect("delete");
             assert_eq!((deleted.answer.deleted, deleted.revision), (100, revision + 1), "round {round}");
-            cluster.open(leader).await;
-            cluster.joined(leader).await;
+            cluster.serve(leader).await;
         } else {
             cluster.store(leader).move_leader(other).await.expect("it moves");
             let deleted = deletion.await.expect("no panic").expect("it is sent again, to the new leader");
@@ -249,9 +245,7 @@ async fn a_backup_between_parts_without_a_quorum_names_the_offline_one() {
     let (store, before) = (cluster.store(leader).clone(), cluster.store(leader).status().raft_applied_index);
     tokio::spawn(async move { store.delete_range(delete("d", "e")).await });
     until_parts(cluster.store(leader), before, 2).await;
-    for other in (1..=3).filter(|id| *id != leader) {
-        cluster.kill(other).await;
-    }
+    cluster.kill_all((1..=3).filter(|id| *id != leader)).await;
     let flushed = tokio::time::timeout(Duration::from_secs(30), cluster.store(leader).flush()).await;
     let error = flushed.expect("it does not hang").expect_err("no part can be flushed");
     assert!(error.to_string().contains("--from-data-dir"), "{error}");

@@ -5,13 +5,12 @@ use std::time::Duration;
 use engine::disk::MemoryDisk;
 use raft::auth::{AuthChange, Caller};
 use raft::policy::{Class, Client, Policy};
-use raft::request::Range;
 use raft::{Error, Store};
 use serde_json::json;
 use tokio::task::JoinHandle;
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{Server, bytes, config, policy, put};
+use crate::harness::{Server, config, policy, put, range};
 
 const HEARTBEAT: &str = "/registry/leases/kube-node-lease/n1";
 
@@ -111,9 +110,9 @@ async fn a_rate_limit_covers_its_prefix_alone_and_never_the_policy() {
         server.put("a/1", "").await;
     }
     assert_eq!(server.store.put(put("a/2", "")).await.map(drop), Err(Error::TooManyRequests));
-    let all = Range { key: bytes("\0"), range_end: bytes("\0"), ..Range::default() };
+    let all = range("\0", "\0");
     assert_eq!(server.store.range(all).await.map(drop), Ok(()), "a wider list");
-    let own = Range { key: bytes("a/"), range_end: bytes("a0"), ..Range::default() };
+    let own = range("a/", "a0");
     assert_eq!(server.store.range(own).await.map(drop), Err(Error::TooManyRequests), "a list of the prefix");
     server.put("b", "").await;
     tokio::time::sleep(Duration::from_millis(1100)).await;

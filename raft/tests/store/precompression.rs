@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::compression::{compressing, value, write};
 use crate::harness::cluster::Cluster;
 use crate::harness::division::{spread, three};
-use crate::harness::{bytes, compare, next, put, txn};
+use crate::harness::{bytes, compare, next, put, txn, watch};
 
 /// Starts members with four shards. While the returned flag is set, the three other shards start no task.
 async fn sharded(mut cluster: Cluster) -> (Cluster, Arc<watch::Sender<bool>>) {
@@ -75,12 +75,7 @@ async fn watchers_get_both_values_even_if_the_other_shards_stall() {
     tokio::spawn(task);
     let mut streams = [cluster.store(leader), follower, &second_shard].map(Store::watch_stream);
     for stream in &mut streams {
-        stream.create(WatchCreate {
-            key: bytes("b"),
-            range_end: bytes("c"),
-            prev_kv: true,
-            ..Default::default()
-        });
+        stream.create(WatchCreate { prev_kv: true, ..watch("b", "c", 0) });
         assert!(next(stream).await.created);
     }
     for round in 1..=4 {

@@ -8,7 +8,7 @@ use raft::request::{Put, Range, TxnOp};
 use raft::{Error, Store};
 use serde_json::json;
 
-use crate::harness::division::{spread, started};
+use crate::harness::division::settled;
 use crate::harness::{Server, bytes, delete, put, txn};
 
 /// Keys and bytes of each quota, once they are counted.
@@ -39,9 +39,7 @@ async fn try_put(store: &Store, key: &str, value: &str) -> raft::Result<()> {
 async fn a_hard_limit_stops_growth_under_its_prefix_alone_and_clears_by_itself() {
     let disk = MemoryDisk::new();
     let server = Server::open(&disk).await;
-    for key in ["a/1", "a/2", "a/3"] {
-        server.put(key, "12345").await;
-    }
+    server.fill(["a/1", "a/2", "a/3"], "12345").await;
     let quotas =
         json!([{"prefix": "a/", "hard_keys": 2}, {"prefix": "b/", "soft_bytes": 1, "hard_bytes": 10}]);
     server.set_policy(json!({ "quotas": quotas })).await;
@@ -70,8 +68,7 @@ async fn a_hard_limit_stops_growth_under_its_prefix_alone_and_clears_by_itself()
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_writes_fill_a_quota_exactly_in_every_group() {
-    let cluster = started().await;
-    spread(&cluster).await;
+    let cluster = settled().await;
     let quotas = ["a", "b", "c"].map(|prefix| json!({"prefix": prefix, "hard_keys": 10}));
     cluster.server(1).set_policy(json!({ "quotas": quotas })).await;
     for id in 1..=3 {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::division::{owners, spread, started, three, to, told, watch_all};
+use crate::harness::division::{open_divided, owners, spread, started, three, to, told, watch_all};
 use crate::harness::{Server, bytes, config, delete, put, small, txn};
 
 /// A policy with small thresholds and short periods, and these changes.
@@ -27,13 +27,6 @@ fn policy(changes: &Value) -> RangePolicy {
 
 async fn set(server: &Server, changes: Value) {
     server.store.set_range_policy(&policy(&changes)).await.expect("it is valid");
-}
-
-/// One member with three groups.
-async fn open(disk: &MemoryDisk) -> Server {
-    let mut config = config();
-    config.identity.origin.division = three();
-    Server::open_with(disk, small(), config).await
 }
 
 async fn until(store: &Store, seconds: u64, is_done: impl Fn(&[RangeStats]) -> bool) -> Vec<RangeStats> {
@@ -65,7 +58,7 @@ async fn load(store: &Store, keys: impl Iterator<Item = (String, usize)>) {
 #[tokio::test(start_paused = true)]
 async fn ranges_split_at_namespaces_and_merge_after_a_deletion() {
     let disk = MemoryDisk::new();
-    let server = open(&disk).await;
+    let server = open_divided(&disk).await;
     set(&server, json!({"paused": true})).await;
     let founded = owners(&server);
     let pods = (0..400).map(|pod| (format!("/registry/pods/ns{:02}/p{pod:03}", pod / 10), 200));
@@ -88,7 +81,7 @@ async fn ranges_split_at_namespaces_and_merge_after_a_deletion() {
     assert_eq!(server.store.range_change(RangeChange::Split(made[0].clone())).await, Err(Error::RangeExists));
     server.store.range_change(to("/registry/pods/ns07/", 2)).await.expect("it moves");
     server.kill().await;
-    let server = open(&disk).await;
+    let server = open_divided(&disk).await;
     assert_eq!(*server.store.range_policy(), policy(&json!({})));
     server.store.delete_range(delete("/", "0")).await.expect("deleted");
     sleep(Duration::from_millis(2800)).await;
@@ -145,13 +138,7 @@ async fn a_pin_gets_its_own_range_and_outlasts_a_move_by_hand() {
 
 #[tokio::test(start_paused = true)]
 async fn leaders_spread_unless_they_were_set_by_hand() {
-    let mut cluster = Cluster::divided(3, &three());
-    for id in 1..=3 {
-        cluster.open(id).await;
-    }
-    for id in 1..=3 {
-        cluster.joined(id).await;
-    }
+    let cluster = Cluster::divided(3, &three()).started().await;
     spread(&cluster).await;
     let leaders =
         || Vec::from_iter(cluster.store(1).groups().expect("known").iter().map(|group| group.leader));
@@ -188,7 +175,7 @@ async fn one_group_is_measured_on_request_and_never_split() {
 
 #[tokio::test(start_paused = true)]
 async fn an_invalid_policy_is_refused_with_the_reason() {
-    let server = open(&MemoryDisk::new()).await;
+    let server = open_divided(&MemoryDisk::new()).await;
     for (changes, want) in [
         (json!({"merge_bytes": 5000}), "at most half of split_bytes"),
         (json!({"pins": [{"prefix": "a", "group": 3}]}), "group 3, which does not exist"),

@@ -7,7 +7,7 @@ use engine::disk::MemoryDisk;
 use raft::request::{At, KeyValue, Put, Range, RangeAnswer, SortOrder};
 use raft::{Error, RangePieces, RangeRead, RowSize};
 
-use crate::harness::{Server, bytes, delete};
+use crate::harness::{Server, bytes, delete, range};
 
 pub(crate) async fn open(server: &Server, request: Range) -> RangePieces {
     match server.store.range_read(request).await.expect("range").answer {
@@ -62,7 +62,7 @@ async fn filled() -> Server {
 #[tokio::test(start_paused = true)]
 async fn pieces_make_the_whole() {
     let server = filled().await;
-    let all = Range { key: bytes("k"), range_end: bytes("l"), ..Range::default() };
+    let all = range("k", "l");
     let down = SortOrder::Descend;
     for (request, why) in [
         (all.clone(), "all"),
@@ -109,7 +109,7 @@ async fn pieces_make_the_whole() {
 #[tokio::test(start_paused = true)]
 async fn pieces_do_not_move_with_the_store_and_end_at_a_compaction() {
     let server = filled().await;
-    let all = Range { key: bytes("k"), range_end: bytes("l"), ..Range::default() };
+    let all = range("k", "l");
     let whole = server.store.range(all.clone()).await.expect("range").answer;
     let mut pieces = open(&server, all).await;
     let mut kvs = pieces.next(2000).await.expect("a piece").kvs;
@@ -132,7 +132,7 @@ async fn pieces_do_not_move_with_the_store_and_end_at_a_compaction() {
 #[tokio::test(start_paused = true)]
 async fn values_that_have_moved_between_two_pieces_are_found_again() {
     let server = filled().await;
-    let all = Range { key: bytes("k"), range_end: bytes("l"), ..Range::default() };
+    let all = range("k", "l");
     let At { revision, answer: whole } = server.store.range(all.clone()).await.expect("range");
     let mut pieces = open(&server, all).await;
     server.store.compact(revision).await.expect("compact");
@@ -151,7 +151,7 @@ async fn values_that_have_moved_between_two_pieces_are_found_again() {
 #[tokio::test(start_paused = true)]
 async fn a_range_goes_on_behind_each_cut() {
     let server = filled().await;
-    let all = Range { key: bytes("k"), range_end: bytes("l"), limit: 1000, ..Range::default() };
+    let all = Range { limit: 1000, ..range("k", "l") };
     let whole = server.store.range(all.clone()).await.expect("range").answer;
     let mut pieces = open(&server, all).await;
     let mut kvs = Vec::new();

@@ -10,9 +10,9 @@ use raft::{Error, Store};
 use tokio::time::{sleep, timeout};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::division::{spread, started};
+use crate::harness::division::settled;
 use crate::harness::logs::warnings_of;
-use crate::harness::{bytes, put};
+use crate::harness::{put, range};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 /// With three groups, each group owns one of these keys.
@@ -29,7 +29,7 @@ async fn eventually(what: &str, holds: impl Fn() -> bool) {
 
 /// The revision and the number of keys that a serializable read finds.
 async fn local(store: &Store) -> raft::Result<(i64, i64)> {
-    let all = Range { key: bytes("\0"), range_end: bytes("\0"), serializable: true, ..Range::default() };
+    let all = Range { serializable: true, ..range("\0", "\0") };
     store.range(all).await.map(|found| (found.revision, found.answer.count))
 }
 
@@ -62,9 +62,7 @@ fn disk(cluster: &mut Cluster, id: u64) -> &mut MemoryDisk {
 /// Takes all members down; `survivor` loses its power first.
 async fn black_out(cluster: &mut Cluster, survivor: u64) {
     let remains = disk(cluster, survivor).crash(1);
-    for id in 1..=3 {
-        cluster.kill(id).await;
-    }
+    cluster.kill_all(1..=3).await;
     *disk(cluster, survivor) = remains;
 }
 
@@ -72,15 +70,7 @@ async fn cluster_of(groups: u32) -> Cluster {
     if groups == 1 {
         return Cluster::start(3).await;
     }
-    let cluster = started().await;
-    spread(&cluster).await;
-    cluster
-}
-
-/// The leader, and the two followers.
-async fn roles(cluster: &Cluster) -> (u64, u64, u64) {
-    let leader = cluster.leader().await;
-    (leader, leader % 3 + 1, (leader + 1) % 3 + 1)
+    settled().await
 }
 
 #[tokio::test(start_paused = true)]
@@ -89,9 +79,7 @@ async fn a_member_that_restarts_alone_has_all_that_it_had_applied() {
         let mut cluster = cluster_of(groups).await;
         let revision = write(&cluster, 2, 10).await;
         enable_auth(cluster.store(2)).await;
-        for id in [2, 1, 3] {
-            cluster.kill(id).await;
-        }
+        cluster.kill_all([2, 1, 3]).await;
         *disk(&mut cluster, 2) = disk(&mut cluster, 2).crash(1);
         cluster.open(2).await;
         let store = cluster.store(2);
@@ -140,15 +128,13 @@ async fn the_last_member_goes_on_as_a_new_cluster_with_all_that_it_served() {
         let revision = write(&cluster, 2, 10).await;
         black_out(&mut cluster, 2).await;
         cluster.forces_new_cluster = true;
-        cluster.open(2).await;
-        cluster.joined(2).await;
+        cluster.serve(2).await;
         assert_eq!(local(cluster.store(2)).await, Ok((revision, 30)), "{groups} groups");
         assert_eq!(write(&cluster, 2, 11).await, revision + 33, "{groups} groups: each takes writes");
         cluster.store(2).flush().await.expect("it can be backed up");
         cluster.kill(2).await;
         cluster.forces_new_cluster = false;
-        cluster.open(2).await;
-        cluster.joined(2).await;
+        cluster.serve(2).await;
         assert_eq!(write(&cluster, 2, 1).await, revision + 36, "{groups} groups: also without the flag");
     }
 }
@@ -184,15 +170,12 @@ async fn a_new_cluster_ends_before_a_cut_of_entries_that_only_lost_members_had()
 
     // The cluster grows again, and every group goes on without the survivor.
     cluster.forces_new_cluster = false;
-    cluster.kill(3).await;
-    cluster.open(3).await;
-    cluster.joined(3).await;
+    cluster.restart(3).await;
     for id in [4, 5] {
         // Wait long enough for the other members to count as healthy.
         sleep(Duration::from_secs(6)).await;
         assert_eq!(cluster.add(false).await, Ok(id));
-        cluster.join(id).await;
-        cluster.joined(id).await;
+        cluster.join_and_serve(id).await;
     }
     cluster.kill(3).await;
     sleep(Duration::from_secs(5)).await;
@@ -213,7 +196,7 @@ async fn a_member_that_never_heard_a_leader_serves_no_empty_store() {
 #[tokio::test(start_paused = true)]
 async fn a_member_serves_only_what_it_has_synced() {
     let cluster = Cluster::start(3).await;
-    let (leader, slow, _) = roles(&cluster).await;
+    let [leader, slow, _] = cluster.roles().await;
     let before = write(&cluster, slow, 1).await;
     cluster.server(slow).syncs.send_replace(false);
     let after = write(&cluster, leader, 1).await;
@@ -226,7 +209,7 @@ async fn a_member_serves_only_what_it_has_synced() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_whose_disk_stalls_hands_over() {
     let cluster = Cluster::start(3).await;
-    let (leader, follower, _) = roles(&cluster).await;
+    let [leader, follower, _] = cluster.roles().await;
     cluster.server(leader).syncs.send_replace(false);
     let _ = timeout(Duration::from_millis(100), cluster.store(follower).put(put("stuck", "v"))).await;
     eventually("another member leads", || cluster.store(follower).leader().is_some_and(|now| now != leader))
@@ -238,7 +221,7 @@ async fn a_leader_whose_disk_stalls_hands_over() {
 async fn a_follower_on_an_older_copy_catches_up_once_the_others_confirm_the_leader() {
     for groups in [1, 3] {
         let mut cluster = cluster_of(groups).await;
-        let (leader, reverted, other) = roles(&cluster).await;
+        let [leader, reverted, other] = cluster.roles().await;
         write(&cluster, reverted, 1).await;
         let copy = disk(&mut cluster, reverted).crash(1);
         let revision = write(&cluster, reverted, 7).await;
@@ -265,7 +248,7 @@ async fn a_follower_on_an_older_copy_catches_up_once_the_others_confirm_the_lead
 async fn one_full_disk_stops_only_its_own_member() {
     for (groups, is_leader) in [(1, false), (1, true), (3, false), (3, true)] {
         let (mut cluster, why) = (cluster_of(groups).await, format!("{groups} groups, leader {is_leader}"));
-        let (leader, follower, other) = roles(&cluster).await;
+        let [leader, follower, other] = cluster.roles().await;
         let full = if is_leader { leader } else { follower };
         write(&cluster, other, 1).await;
         disk(&mut cluster, full).set_room(0);
@@ -290,7 +273,7 @@ async fn one_full_disk_stops_only_its_own_member() {
 #[tokio::test(start_paused = true)]
 async fn a_full_member_that_the_majority_needs_raises_the_alarm_and_commits_deletions() {
     let mut cluster = Cluster::start(3).await;
-    let (leader, full, other) = roles(&cluster).await;
+    let [leader, full, other] = cluster.roles().await;
     write(&cluster, full, 1).await;
     disk(&mut cluster, full).set_room(0);
     timeout(DEADLINE, cluster.store(full).until_available(false)).await.expect("it withdraws");
@@ -306,7 +289,7 @@ async fn a_full_member_that_the_majority_needs_raises_the_alarm_and_commits_dele
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_was_full_only_during_a_partition_raises_no_alarm() {
     let mut cluster = Cluster::start(3).await;
-    let (leader, full, _) = roles(&cluster).await;
+    let [leader, full, _] = cluster.roles().await;
     write(&cluster, full, 1).await;
     cluster.network.cut(full, true);
     disk(&mut cluster, full).set_room(0);
@@ -325,14 +308,12 @@ async fn a_disk_that_was_full_only_during_a_partition_raises_no_alarm() {
 async fn a_needed_member_survives_a_backlog_beyond_its_reserve() {
     for groups in [1, 3] {
         let mut cluster = cluster_of(groups).await;
-        let (leader, full, other) = roles(&cluster).await;
+        let [leader, full, other] = cluster.roles().await;
         write(&cluster, full, 1).await;
         disk(&mut cluster, full).set_room(0);
         timeout(DEADLINE, cluster.store(full).until_available(false)).await.expect("it withdraws");
         sleep(Duration::from_secs(2)).await;
-        for key in KEYS.iter().cycle().take(30) {
-            cluster.server(leader).put(key, &"v".repeat(20_000)).await;
-        }
+        cluster.server(leader).fill(KEYS.iter().cycle().take(30), &"v".repeat(20_000)).await;
         cluster.kill(other).await;
         timeout(DEADLINE, cluster.store(full).until_available(true)).await.expect("it is needed");
         sleep(Duration::from_secs(5)).await;
@@ -356,14 +337,12 @@ async fn a_member_survives_pipelined_appends_that_fit_only_one_at_a_time() {
             cluster.kill(id).await;
             cluster.open(id).await;
         }
-        let (leader, full, other) = roles(&cluster).await;
+        let [leader, full, other] = cluster.roles().await;
         write(&cluster, full, 1).await;
         disk(&mut cluster, full).set_room(0);
         timeout(DEADLINE, cluster.store(full).until_available(false)).await.expect("it withdraws");
         sleep(Duration::from_secs(2)).await;
-        for key in KEYS.iter().cycle().take(120) {
-            cluster.server(leader).put(key, &"v".repeat(40_000)).await;
-        }
+        cluster.server(leader).fill(KEYS.iter().cycle().take(120), &"v".repeat(40_000)).await;
         cluster.kill(other).await;
         // An append carries up to 1 MiB. After the first, several arrive during one sync.
         cluster.server(full).sync_time.send_replace(Duration::from_millis(20));
@@ -384,7 +363,7 @@ async fn a_member_is_left_behind_only_while_a_majority_serves_without_it() {
     for (groups, is_full) in [(1, true), (1, false), (3, true), (3, false)] {
         let why = format!("{groups} groups, full: {is_full}");
         let mut cluster = cluster_of(groups).await;
-        let (leader, faulty, other) = roles(&cluster).await;
+        let [leader, faulty, other] = cluster.roles().await;
         let store = cluster.store(faulty).clone();
         write(&cluster, leader, 1).await;
         timeout(SOON, store.until_left_behind()).await.expect_err(&why);
@@ -449,8 +428,7 @@ async fn the_stale_survivor_of_a_set_is_left_behind() {
     cluster.kill(4).await;
     crate::sets::until("set 1 commits", async || cluster.store(1).put(put("z", "missed")).await.is_ok())
         .await;
-    cluster.kill(5).await;
-    cluster.kill(6).await;
+    cluster.kill_all([5, 6]).await;
     cluster.open(4).await;
     timeout(DEADLINE, cluster.store(4).until_left_behind())
         .await

@@ -13,21 +13,14 @@ async fn started(size: u64, groups: u32) -> (Cluster, Vec<u64>) {
     let boundaries = if groups == 1 { Vec::new() } else { vec!["a".to_owned(), "m".to_owned()] };
     let mut cluster = Cluster::divided(size, &Division { groups, boundaries });
     cluster.rules = MemberRules { strict: false, learners_max: 1 };
-    for id in 1..=size {
-        cluster.open(id).await;
-    }
-    for id in 1..=size {
-        cluster.joined(id).await;
-    }
+    cluster.serve_all(1..=size).await;
     serves(&cluster, 1).await;
     let leader = cluster.leader().await;
     (cluster, (leader..=size).chain(1..leader).collect())
 }
 
 async fn serves(cluster: &Cluster, id: u64) {
-    for key in ["0", "a", "m"] {
-        cluster.server(id).put(key, "v").await;
-    }
+    cluster.server(id).fill(["0", "a", "m"], "v").await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -46,12 +46,7 @@ async fn who_differs_gets_the_logs_of_all_groups() {
 async fn get_what_they_have(division: &Division) {
     let mut cluster = Cluster::divided(3, division);
     cluster.compare_ms = 5_000;
-    for id in 1..=3 {
-        cluster.open(id).await;
-    }
-    for id in 1..=3 {
-        cluster.joined(id).await;
-    }
+    cluster.serve_all(1..=3).await;
     write(&cluster).await;
     let leader = cluster.leader().await;
     cluster.store(leader).compact(cluster.store(leader).revision() - 10).await.expect("compacted");
@@ -73,8 +68,7 @@ async fn get_what_they_have(division: &Division) {
         };
         engine.apply(&[ghost], main);
         cluster.give_up(id).await;
-        cluster.join(id).await;
-        cluster.joined(id).await;
+        cluster.join_and_serve(id).await;
         assert_eq!(cluster.server(id).get("ghost", 0).await, None);
     }
 }
@@ -131,8 +125,7 @@ async fn a_value_that_rots_is_brought_back_by_the_others() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_gets_an_entry_that_was_corrupt_on_the_leader() {
     let mut cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let follower = leader % 3 + 1;
+    let [leader, follower, _] = cluster.roles().await;
     cluster.kill(follower).await;
     write(&cluster).await;
     assert_eq!(rot(&cluster, leader, value(7).as_bytes(), ".seg").len(), 1);
@@ -191,8 +184,7 @@ async fn a_corrupt_table_is_rebuilt_while_another_member_is_down() {
     cluster.store(id).heal(&damage("first"));
     let vote = cluster.store(id).engine().log().vote(0);
     cluster.give_up(id).await;
-    cluster.join(id).await;
-    cluster.joined(id).await;
+    cluster.join_and_serve(id).await;
     assert!(cluster.store(id).engine().log().vote(0) >= vote, "it keeps to its votes");
     for n in [0, 150, 299] {
         assert_eq!(read(cluster.store(id), n).await.as_deref(), Ok(&*value(n)));
@@ -206,8 +198,7 @@ async fn a_lost_identity_is_rewritten_before_a_rebuild() {
     write(&cluster).await;
     cluster.kill(1).await;
     cluster.identity(1).store(&cluster.disks[0]).expect("stored");
-    cluster.open(1).await;
-    cluster.joined(1).await;
+    cluster.serve(1).await;
     cluster.disks[0].remove("IDENTITY").expect("it exists");
     let is_table = |name: &String| cluster.store(1).engine().place_of(name) == Place::Table;
     let file = cluster.disks[0].list().expect("names").into_iter().rfind(is_table).expect("a table");
@@ -232,7 +223,6 @@ async fn a_store_that_cannot_be_opened_is_rebuilt_without_a_leader() {
     let other = id % 3 + 1;
     cluster.kill(other).await;
     assert_eq!(raft::mark_corrupt(&cluster.disks[id as usize - 1], &reason), Ok(true));
-    cluster.join(id).await;
-    cluster.joined(id).await;
+    cluster.join_and_serve(id).await;
     assert_eq!(read(cluster.store(id), 299).await.as_deref(), Ok(&*value(299)));
 }

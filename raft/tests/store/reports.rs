@@ -6,11 +6,7 @@ use engine::disk::MemoryDisk;
 use raft::request::{Put, Range, TxnOp};
 use raft::{Error, WatchCreate};
 
-use crate::harness::{Server, bytes, next, put, txn};
-
-fn watch(key: &str, range_end: &str, start_revision: i64) -> WatchCreate {
-    WatchCreate { key: bytes(key), range_end: bytes(range_end), start_revision, ..WatchCreate::default() }
-}
+use crate::harness::{Server, next, put, range, txn, watch};
 
 /// etcd#17780, etcd#16693: after a crash, the revision fell back to that of the last put, and revisions were
 /// reused. etcd#6567: an empty store that was compacted to its head could not be read after a restart.
@@ -21,9 +17,7 @@ async fn deletions_that_were_compacted_away_keep_their_revisions() {
     for round in 0..6 {
         let server = Server::open(&disk).await;
         assert_eq!(server.store.revision(), last, "round {round}");
-        for key in ["a", "b", "c"] {
-            server.put(key, "v").await;
-        }
+        server.fill(["a", "b", "c"], "v").await;
         for key in ["a", "b", "c"] {
             last = server.delete(key).await;
         }
@@ -31,7 +25,7 @@ async fn deletions_that_were_compacted_away_keep_their_revisions() {
         server.kill().await;
         disk = disk.crash(round);
         let server = Server::open(&disk).await;
-        let all = Range { key: bytes("a"), range_end: bytes("z"), ..Range::default() };
+        let all = range("a", "z");
         let read = server.store.range(all.clone()).await.expect("the head can be read");
         assert_eq!((read.revision, read.answer.count), (last, 0), "round {round}");
         let at_head = Range { revision: last, ..all };
@@ -154,7 +148,7 @@ async fn keys_belong_to_their_last_lease_after_crashes() {
         assert_eq!(server.get(key, 0).await.expect("there").lease, lease, "{key}");
     }
     assert_eq!(server.store.lease_revoke(1).await.expect("revoke").revision, last + 1);
-    let all = Range { key: bytes("a"), range_end: bytes("z"), ..Range::default() };
+    let all = range("a", "z");
     let left: Vec<_> =
         server.store.range(all).await.expect("range").answer.kvs.into_iter().map(|pair| pair.key).collect();
     assert_eq!(left, ["anew", "detached", "inside", "moved"]);

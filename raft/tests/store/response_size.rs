@@ -5,7 +5,7 @@ use raft::request::{DeleteRange, Range, SortOrder, SortTarget, TxnOp};
 
 use crate::compression::compressing;
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, delete, next, txn};
+use crate::harness::{bytes, delete, next, range, txn, watch};
 
 /// Four values fit into the smallest limit, 64 MiB.
 const VALUE_BYTES: usize = 15 << 20;
@@ -29,8 +29,7 @@ async fn filled() -> Cluster {
 async fn a_response_that_exceeds_the_quota_is_streamed_or_rejected_without_effect() {
     let cluster = filled().await;
     let (store, revision) = (cluster.store(1), cluster.store(1).revision());
-    let all =
-        Range { key: bytes("k"), range_end: bytes("l"), sort_order: SortOrder::Ascend, ..Range::default() };
+    let all = Range { sort_order: SortOrder::Ascend, ..range("k", "l") };
     for (sort_target, limit, keys_only, want) in [
         (SortTarget::Value, 2, false, Ok(vec!["k4", "k3"])),
         (SortTarget::Value, 0, false, Err(Error::ResponseTooLarge)),
@@ -42,7 +41,7 @@ async fn a_response_that_exceeds_the_quota_is_streamed_or_rejected_without_effec
         let keys = found.map(|found| Vec::from_iter(found.answer.kvs.into_iter().map(|pair| pair.key)));
         assert_eq!(keys, want.map(|keys| keys.into_iter().map(bytes).collect()), "{sort_target:?}, {limit}");
     }
-    let gets = vec![TxnOp::Range(Range { key: bytes("k0"), ..Range::default() }); 5];
+    let gets = vec![TxnOp::Range(range("k0", "")); 5];
     assert_eq!(store.txn(txn(vec![], gets, vec![])).await.err(), Some(Error::ResponseTooLarge));
     for (keys, why) in [(delete("k", "l"), "in parts"), (delete("m", "n"), "in one batch")] {
         let result = store.delete_range(DeleteRange { prev_kv: true, ..keys }).await;
@@ -51,12 +50,7 @@ async fn a_response_that_exceeds_the_quota_is_streamed_or_rejected_without_effec
     assert_eq!(store.revision(), revision);
 
     let mut stream = store.watch_stream();
-    stream.create(raft::WatchCreate {
-        key: bytes("m"),
-        range_end: bytes("n"),
-        prev_kv: true,
-        ..Default::default()
-    });
+    stream.create(raft::WatchCreate { prev_kv: true, ..watch("m", "n", 0) });
     next(&mut stream).await;
     assert_eq!(store.delete_range(delete("m", "n")).await.unwrap().answer.deleted, 4);
     let response = next(&mut stream).await;

@@ -7,28 +7,10 @@ use std::time::Duration;
 use engine::disk::{Disk, MemoryDisk};
 use raft::request::RetirementStage::{self, Draining, Retired};
 use raft::request::{MemberChange, Put, RangeChange, TxnOp};
-use raft::{Error, Store, StoreConfig};
+use raft::{Error, Store};
 
-use crate::harness::cluster::Cluster;
-use crate::harness::division::{owners, spread, started, three, to, told, watch_all};
-use crate::harness::{Server, bytes, config, delete, put, small, txn};
-
-fn divided() -> StoreConfig {
-    let mut config = config();
-    config.identity.origin.division = three();
-    config
-}
-
-async fn open(disk: &MemoryDisk) -> Server {
-    Server::open_with(disk, small(), divided()).await
-}
-
-/// Three members at version 3; member 1 leads the home group, and member 2 group 1.
-async fn start() -> Cluster {
-    let cluster = started().await;
-    spread(&cluster).await;
-    cluster
-}
+use crate::harness::division::{open_divided, owners, settled, to, told, watch_all};
+use crate::harness::{Server, bytes, delete, eventually, put, txn};
 
 fn running(store: &Store) -> Vec<u32> {
     store.groups().expect("they are known").iter().map(|status| status.group).collect()
@@ -36,15 +18,6 @@ fn running(store: &Store) -> Vec<u32> {
 
 fn stage(store: &Store, group: u32) -> Option<RetirementStage> {
     store.group_retirements().expect("they are known").get(&group).copied()
-}
-
-async fn until(what: &str, holds: impl Fn() -> bool) {
-    let held = async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    assert!(tokio::time::timeout(Duration::from_secs(60), held).await.is_ok(), "not within 60 s: {what}");
 }
 
 /// Puts `count` keys with this prefix; returns their events.
@@ -67,7 +40,7 @@ fn has_segments_of(server: &Server, group: u32) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn no_request_fails_and_no_event_is_lost_while_groups_are_retired() {
-    let cluster = start().await;
+    let cluster = settled().await;
     cluster.store(1).range_change(RangeChange::Split(bytes("b5"))).await.expect("split");
     let leases = [cluster.server(1).grant(7, 600).await, cluster.server(1).grant(8, 600).await];
     let mut live = watch_all(cluster.server(3), 0);
@@ -105,7 +78,7 @@ async fn no_request_fails_and_no_event_is_lost_while_groups_are_retired() {
     let want: Vec<String> = want.into_iter().map(|(_, event)| event).collect();
     assert_eq!(told(&mut live, want.len()).await, want);
     for id in 1..=3 {
-        until("only the home group runs", || running(cluster.store(id)) == [0]).await;
+        eventually("only the home group runs", || running(cluster.store(id)) == [0]).await;
         assert!(owners(cluster.server(id)).iter().all(|(_, group)| *group == 0));
         assert_eq!(told(&mut watch_all(cluster.server(id), 2), want.len()).await, want, "member {id}");
     }
@@ -119,20 +92,20 @@ async fn no_request_fails_and_no_event_is_lost_while_groups_are_retired() {
 #[tokio::test(start_paused = true)]
 async fn a_retirement_goes_on_after_a_restart_in_each_stage_and_frees_the_log() {
     let disk = MemoryDisk::new();
-    let mut server = open(&disk).await;
+    let mut server = open_divided(&disk).await;
     let restart = async |server: Server| {
         server.kill().await;
-        open(&disk).await
+        open_divided(&disk).await
     };
     let value = "v".repeat(2_000);
     let want = write(&server, "b", 100, &value).await;
-    let accepted = until("it drains", || stage(&server.store, 1) == Some(Draining));
+    let accepted = eventually("it drains", || stage(&server.store, 1) == Some(Draining));
     tokio::select! {
         _ = server.store.group_retire(1) => panic!("its leader has not reported yet"),
         () = accepted => {}
     }
     server = restart(server).await;
-    until("it is retired without the client", || stage(&server.store, 1) == Some(Retired)).await;
+    eventually("it is retired without the client", || stage(&server.store, 1) == Some(Retired)).await;
     for is_flushed in [false, true] {
         if is_flushed {
             server.store.defragment().await.expect("flushed");
@@ -150,7 +123,7 @@ async fn a_retirement_goes_on_after_a_restart_in_each_stage_and_frees_the_log() 
     assert_eq!(stage(&server.store, 1), None, "it is dropped");
     server = restart(server).await;
     server.store.defragment().await.expect("freed");
-    until("its segments are freed", || !has_segments_of(&server, 1)).await;
+    eventually("its segments are freed", || !has_segments_of(&server, 1)).await;
     server = restart(server).await;
     let log = server.store.engine().log();
     assert_eq!((log.bounds(1), log.vote(1), running(&server.store)), (None, None, vec![0, 2]));
@@ -162,7 +135,7 @@ async fn a_retirement_goes_on_after_a_restart_in_each_stage_and_frees_the_log() 
 
 #[tokio::test(start_paused = true)]
 async fn a_group_drains_until_an_unavailable_member_has_its_log() {
-    let mut cluster = start().await;
+    let mut cluster = settled().await;
     cluster.kill(3).await;
     let want = write(cluster.server(1), "b", 20, "x").await;
     cluster.store(1).group_retire(1).await.expect("accepted");
@@ -175,26 +148,25 @@ async fn a_group_drains_until_an_unavailable_member_has_its_log() {
     // Another home leader finishes the retirement.
     cluster.kill(1).await;
     cluster.open(3).await;
-    until("the member has caught up", || stage(cluster.store(3), 1).is_some()).await;
+    eventually("the member has caught up", || stage(cluster.store(3), 1).is_some()).await;
     cluster.open(1).await;
     for id in 1..=3 {
-        until("it is retired", || stage(cluster.store(id), 1) == Some(Retired)).await;
+        eventually("it is retired", || stage(cluster.store(id), 1) == Some(Retired)).await;
         assert_eq!(told(&mut watch_all(cluster.server(id), 2), want.len()).await, want, "member {id}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn members_leave_and_join_during_and_after_a_retirement() {
-    let mut cluster = start().await;
+    let mut cluster = settled().await;
     cluster.kill(3).await;
     let want = write(cluster.server(1), "b", 20, "x").await;
     cluster.store(1).group_retire(1).await.expect("accepted");
     cluster.store(1).member_change(MemberChange::Remove(3)).await.expect("removed");
-    until("it is retired", || stage(cluster.store(1), 1) == Some(Retired)).await;
+    eventually("it is retired", || stage(cluster.store(1), 1) == Some(Retired)).await;
 
     let new = cluster.add(false).await.expect("added");
-    cluster.join(new).await;
-    cluster.joined(new).await;
+    cluster.join_and_serve(new).await;
     cluster.decided_by(&[1, 2, new]).await;
     assert_eq!(running(cluster.store(new)), [0, 2]);
     assert_eq!(
@@ -206,7 +178,7 @@ async fn members_leave_and_join_during_and_after_a_retirement() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_lost_entries_of_a_retired_group_gets_a_new_store() {
-    let mut cluster = start().await;
+    let mut cluster = settled().await;
     cluster.kill(3).await;
     let old_copy = cluster.disks[2].crash(1);
     cluster.open(3).await;
@@ -218,15 +190,14 @@ async fn a_member_that_lost_entries_of_a_retired_group_gets_a_new_store() {
     cluster.disks[2] = old_copy;
     cluster.open(3).await;
     cluster.give_up(3).await;
-    cluster.join(3).await;
-    cluster.joined(3).await;
+    cluster.join_and_serve(3).await;
     assert_eq!(told(&mut watch_all(cluster.server(3), 2), want.len()).await, want);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_cluster_goes_back_to_one_group_and_new_groups_get_new_ids() {
     let disk = MemoryDisk::new();
-    let mut server = open(&disk).await;
+    let mut server = open_divided(&disk).await;
     for group in [2, 1] {
         server.store.group_retire(group).await.expect("accepted");
     }
@@ -235,7 +206,7 @@ async fn a_cluster_goes_back_to_one_group_and_new_groups_get_new_ids() {
             server.store.defragment().await.expect("flushed");
         }
         server.kill().await;
-        server = open(&disk).await;
+        server = open_divided(&disk).await;
         server.put("b", "x").await;
         assert_eq!(running(&server.store), [0], "flushed: {is_flushed}");
     }
@@ -255,7 +226,7 @@ async fn a_cluster_goes_back_to_one_group_and_new_groups_get_new_ids() {
 
 #[tokio::test(start_paused = true)]
 async fn what_cannot_be_retired_is_rejected_with_the_reason() {
-    let server = open(&MemoryDisk::new()).await;
+    let server = open_divided(&MemoryDisk::new()).await;
     let pinned = serde_json::json!({"paused": true, "pins": [{"prefix": "c", "group": 2}]});
     server.store.set_range_policy(&serde_json::from_value(pinned).expect("a policy")).await.expect("set");
     for (group, want, why) in [

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use engine::disk::MemoryDisk;
 use raft::Error;
-use raft::request::Range;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, put};
+use crate::harness::{put, range};
 
 /// Virtual time for a few heartbeats, and for no election.
 const HEARTBEATS: Duration = Duration::from_millis(300);
@@ -67,9 +66,7 @@ async fn depose(cluster: &Cluster, leader: u64, [a, b]: [u64; 2]) -> (u64, u64) 
 /// Starts a linearizable read, which returns its revision.
 fn read(cluster: &Cluster, id: u64) -> JoinHandle<raft::Result<i64>> {
     let store = cluster.store(id).clone();
-    tokio::spawn(
-        async move { Ok(store.range(Range { key: bytes("a"), ..Range::default() }).await?.revision) },
-    )
+    tokio::spawn(async move { Ok(store.range(range("a", "")).await?.revision) })
 }
 
 /// The follower reaches the deposed leader's commit index while it catches up with the new leader.

@@ -4,16 +4,16 @@ use std::cell::Cell;
 
 use engine::disk::MemoryDisk;
 use futures_util::future::join_all;
-use raft::{Events, WatchCreate};
+use raft::Events;
 
-use crate::harness::{Server, bytes, next};
+use crate::harness::{Server, next, watch};
 
 #[tokio::test(start_paused = true)]
 async fn each_response_of_a_long_batch_is_encoded_once_in_one_buffer() {
     let server = Server::open(&MemoryDisk::new()).await;
     let mut streams = [(); 3].map(|()| server.store.watch_stream());
     for stream in &mut streams {
-        stream.create(WatchCreate { key: bytes("k"), range_end: bytes("l"), ..WatchCreate::default() });
+        stream.create(watch("k", "l", 0));
         assert!(next(stream).await.created);
     }
     let value = "v".repeat(6000);

@@ -17,31 +17,25 @@ async fn write_for(cluster: &Cluster, id: u64, seconds: u32) -> Duration {
     let (end, mut took) = (Instant::now() + seconds * SECOND, Duration::MAX);
     while Instant::now() < end {
         let start = Instant::now();
-        for key in ["a", "b", "c"] {
-            cluster.server(id).put(key, "v").await;
-        }
+        cluster.server(id).fill(["a", "b", "c"], "v").await;
         took = start.elapsed();
         sleep(SECOND / 4).await;
     }
     took
 }
 
-fn terms(cluster: &Cluster) -> Vec<u64> {
-    cluster.store(3).groups().expect("they are known").iter().map(|group| group.term).collect()
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_slow_leader_hands_over_once() {
     for slow in [1, 2] {
         let cluster = division::settled().await;
-        let mut want = terms(&cluster);
+        let mut want = cluster.terms(3);
         want[slow as usize - 1] += 1;
         cluster.server(slow).sync_time.send_replace(SLOW);
         assert!(write_for(&cluster, 3, 3).await >= SLOW);
         assert!(write_for(&cluster, 3, 10).await < SLOW / 4, "member {slow} sets the pace");
         cluster.server(slow).sync_time.send_replace(Duration::ZERO);
         write_for(&cluster, 3, 8).await;
-        assert_eq!(terms(&cluster), want, "member {slow}");
+        assert_eq!(cluster.terms(3), want, "member {slow}");
     }
 }
 
@@ -59,7 +53,7 @@ async fn leadership_stays_unless_a_majority_is_much_faster() {
         let cluster = Cluster::start(members).await;
         let leader = cluster.leader().await;
         write_for(&cluster, leader, 2).await;
-        let before = terms(&cluster);
+        let before = cluster.terms(3);
         for (rank, ms) in (0..).zip(sync_ms) {
             cluster
                 .server((leader - 1 + rank) % members + 1)
@@ -67,7 +61,7 @@ async fn leadership_stays_unless_a_majority_is_much_faster() {
                 .send_replace(Duration::from_millis(*ms));
         }
         write_for(&cluster, leader % members + 1, 15).await;
-        assert_eq!(terms(&cluster), before, "{why}");
+        assert_eq!(cluster.terms(3), before, "{why}");
     }
 }
 
@@ -100,7 +94,7 @@ async fn a_leader_is_elected_though_syncs_outlast_the_election_timeout() {
 #[tokio::test(start_paused = true)]
 async fn leadership_stays_after_a_hiccup() {
     let cluster = division::settled().await;
-    let before = terms(&cluster);
+    let before = cluster.terms(3);
     for sync_time in [9 * SLOW, SLOW] {
         write_for(&cluster, 3, 5).await;
         cluster.server(1).sync_time.send_replace(sync_time);
@@ -108,7 +102,7 @@ async fn leadership_stays_after_a_hiccup() {
         cluster.server(1).sync_time.send_replace(Duration::ZERO);
     }
     write_for(&cluster, 3, 5).await;
-    assert_eq!(terms(&cluster), before);
+    assert_eq!(cluster.terms(3), before);
 }
 
 #[tokio::test(start_paused = true)]
@@ -199,7 +193,7 @@ async fn stall(cluster: &Cluster, id: u64) {
 #[tokio::test(start_paused = true)]
 async fn a_group_returns_to_its_preferred_leader_soon_after_one_stall_but_not_after_two() {
     let cluster = division::settled().await;
-    let mut want = terms(&cluster);
+    let mut want = cluster.terms(3);
     for (is_stalled, seconds, transfers, why) in
         [(true, 3, 1, "it leaves"), (false, 10, 1, "it returns"), (true, 20, 1, "it leaves, and stays away")]
     {
@@ -208,7 +202,7 @@ async fn a_group_returns_to_its_preferred_leader_soon_after_one_stall_but_not_af
         }
         write_for(&cluster, 3, seconds).await;
         want[1] += transfers;
-        assert_eq!(terms(&cluster), want, "{why}");
+        assert_eq!(cluster.terms(3), want, "{why}");
     }
 }
 
@@ -242,7 +236,7 @@ async fn put_large(cluster: &Cluster, key: &str) -> Duration {
 #[tokio::test(start_paused = true)]
 async fn a_group_leaves_a_leader_whose_link_is_too_slow_for_its_entries() {
     let cluster = division::settled().await;
-    let mut want = terms(&cluster);
+    let mut want = cluster.terms(3);
     want[2] += 1;
     cluster.network.throttle_from(3, SLOW_LINK);
     let write = async || {
@@ -254,13 +248,13 @@ async fn a_group_leaves_a_leader_whose_link_is_too_slow_for_its_entries() {
     };
     tokio::join!(write(), write());
     write_for(&cluster, 1, 20).await;
-    assert_eq!(terms(&cluster), want, "one transfer, and no return");
+    assert_eq!(cluster.terms(3), want, "one transfer, and no return");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_group_leaves_a_leader_that_the_other_groups_leave_behind() {
     let cluster = division::settled().await;
-    let mut want = terms(&cluster);
+    let mut want = cluster.terms(3);
     want[2] += 1;
     cluster.network.throttle(3, SLOW_LINK);
     let write = async {
@@ -274,7 +268,7 @@ async fn a_group_leaves_a_leader_that_the_other_groups_leave_behind() {
     cluster.network.throttle(3, None);
     cluster.store(3).until_back().await;
     write_for(&cluster, 1, 10).await;
-    assert_eq!(terms(&cluster), want, "one transfer, and no return");
+    assert_eq!(cluster.terms(3), want, "one transfer, and no return");
 }
 
 #[tokio::test(start_paused = true)]
@@ -290,11 +284,11 @@ async fn a_group_stays_if_its_leaders_link_is_not_the_bottleneck() {
     ];
     for (fault, why) in faults {
         let cluster = division::settled().await;
-        let before = terms(&cluster);
+        let before = cluster.terms(3);
         fault(&cluster);
         for _ in 0..8 {
             put_large(&cluster, "c").await;
         }
-        assert_eq!(terms(&cluster), before, "{why}");
+        assert_eq!(cluster.terms(3), before, "{why}");
     }
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use engine::disk::MemoryDisk;
 use raft::request::{Alarm, AlarmKind, TxnOp};
-use raft::{Error, StoreConfig, WatchCreate};
+use raft::{Error, StoreConfig};
 
 use crate::harness::division::three;
-use crate::harness::{Server, bytes, config, events, next, put, small, txn};
+use crate::harness::{Server, config, events, next, put, small, txn, watch};
 
 /// Overwrites ten keys until space runs out. Returns the number of the last successful put.
 async fn fill(server: &Server, from: u32) -> u32 {
@@ -98,12 +98,7 @@ async fn defragmenting_gives_back_what_is_dead_and_a_watch_still_begins_at_the_c
 /// Checks that a watch can get the last put, made at the compaction revision, but nothing earlier.
 async fn watch_from_the_compaction(server: &Server, revision: i64) {
     let mut stream = server.store.watch_stream();
-    let all = |start_revision| WatchCreate {
-        key: bytes("\0"),
-        range_end: bytes("\0"),
-        start_revision,
-        ..WatchCreate::default()
-    };
+    let all = |start_revision| watch("\0", "\0", start_revision);
     stream.create(all(revision));
     assert!(next(&mut stream).await.created);
     assert_eq!(events(&next(&mut stream).await), [format!("put k9={:0>2000}@{revision}", 199)]);
@@ -291,7 +286,7 @@ async fn a_quiet_member_merges_the_segments_that_its_backups_end() {
     use raft::Division;
 
     for (members, division) in [(1, Division::default()), (3, Division::default()), (3, three())] {
-        let cluster = crate::sets::start(Cluster::divided(members, &division)).await;
+        let cluster = Cluster::divided(members, &division).started().await;
         let store = cluster.store(members);
         for number in 0..80 {
             let revision = cluster.server(1).put(&format!("b{number:03}"), &"v".repeat(100)).await;

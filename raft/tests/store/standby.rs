@@ -8,8 +8,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::cluster::{Cluster, member, slot};
 use crate::harness::division::{spread, three, to};
-use crate::harness::{bytes, put};
-use crate::sets::{move_range, refusal, set, six, start, until};
+use crate::harness::{put, range};
+use crate::sets::{move_range, refusal, set, six, until};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The log retained for absent members: about three segments.
@@ -21,8 +21,7 @@ async fn add_standby(cluster: &mut Cluster, set: u32) -> u64 {
     sleep(7 * SECOND).await;
     let standby = cluster.add_standby(set).await.expect("added");
     cluster.network.delay(standby, Duration::from_millis(30));
-    cluster.join(standby).await;
-    cluster.joined(standby).await;
+    cluster.join_and_serve(standby).await;
     standby
 }
 
@@ -30,7 +29,7 @@ async fn add_standby(cluster: &mut Cluster, set: u32) -> u64 {
 async fn with_standby() -> (Cluster, u64) {
     let mut cluster = Cluster::divided(3, &three());
     cluster.kept_log_bytes = KEPT_BYTES;
-    let mut cluster = start(cluster).await;
+    let mut cluster = cluster.started().await;
     let standby = add_standby(&mut cluster, 0).await;
     spread(&cluster).await;
     // Until then, a failure of the standby counts as part of its catch-up, for which the voters hold their logs.
@@ -45,7 +44,7 @@ async fn follows(cluster: &Cluster, standby: u64) {
         let revision = cluster.server(1).put(key, "v").await;
         until("the standby follows", async || cluster.store(standby).revision() >= revision).await;
     }
-    let all = || Range { key: bytes("a"), range_end: bytes("z"), serializable: true, ..Range::default() };
+    let all = || Range { serializable: true, ..range("a", "z") };
     let found = cluster.store(standby).range(all()).await.expect("read");
     assert_eq!(found, cluster.store(1).range(all()).await.expect("read"));
 }
@@ -201,12 +200,9 @@ async fn a_lease_outlasts_its_absence_and_expires_after_the_site_is_lost() {
         sleep(SECOND).await;
     }
     follows(&cluster, standby).await;
-    for id in [1, 2, 3, standby] {
-        cluster.kill(id).await;
-    }
+    cluster.kill_all([1, 2, 3, standby]).await;
     cluster.forces_new_cluster = true;
-    cluster.open(standby).await;
-    cluster.joined(standby).await;
+    cluster.serve(standby).await;
     assert!(cluster.server(standby).get("a-lock", 0).await.is_some());
     until("the lease expires", async || cluster.server(standby).get("a-lock", 0).await.is_none()).await;
 }

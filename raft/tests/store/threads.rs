@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::division::{three, to, watch_all};
-use crate::harness::{bytes, compare, put, txn};
+use crate::harness::{compare, put, range, txn};
 
 /// The counters' keys. Initially each is in a different group.
 const COUNTERS: [&str; 3] = ["a", "b", "c"];
@@ -56,7 +56,7 @@ fn is_unknown(error: &Error) -> bool {
 async fn increment(store: &Store, keys: &[&str]) -> raft::Result<Option<i64>> {
     let (mut compares, mut puts) = (Vec::new(), Vec::new());
     for key in keys {
-        let read = Range { key: bytes(key), serializable: true, ..Range::default() };
+        let read = Range { serializable: true, ..range(key, "") };
         let old = store.range(read).await?.answer.kvs.pop();
         let (count, modified) = old.map_or((0, 0), |old| (number(&old.value), old.mod_revision));
         compares.push(compare(key, CompareResult::Equal, CompareTarget::Mod(modified)));
@@ -74,12 +74,7 @@ async fn no_update_is_lost(members: u64) {
     let threads = [Thread::start(), Thread::start()];
     let mut cluster = Cluster::divided(members, &three());
     cluster.spawners = threads.iter().map(|thread| thread.spawner.clone()).collect();
-    for id in 1..=members {
-        cluster.open(id).await;
-    }
-    for id in 1..=members {
-        cluster.joined(id).await;
-    }
+    cluster.serve_all(1..=members).await;
     let moves = AtomicU64::new(0);
     let mover = async {
         for n in 0..MOVES {
@@ -135,9 +130,7 @@ async fn no_update_is_lost(members: u64) {
     for thread in &threads {
         assert!(thread.polls.load(Ordering::Relaxed) > MOVES.into(), "the groups have run on their threads");
     }
-    for id in 1..=members {
-        cluster.kill(id).await;
-    }
+    cluster.kill_all(1..=members).await;
 }
 
 #[tokio::test]

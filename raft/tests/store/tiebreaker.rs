@@ -15,13 +15,7 @@ const SETTLING: Duration = Duration::from_secs(15);
 async fn start(division: &Division) -> Cluster {
     let mut cluster = Cluster::divided(3, division);
     cluster.election_ms.insert(FAR, 5_000);
-    for id in 1..=3 {
-        cluster.open(id).await;
-    }
-    for id in 1..=3 {
-        cluster.joined(id).await;
-    }
-    cluster
+    cluster.started().await
 }
 
 /// The leader and term of each group, as `member` knows them.
@@ -74,9 +68,7 @@ async fn the_tiebreaker_leads_until_another_member_has_the_log() {
     settled(&cluster).await;
     cluster.kill(2).await;
     settled(&cluster).await;
-    for key in ["a", "b", "c"] {
-        cluster.server(1).put(key, "v").await;
-    }
+    cluster.server(1).fill(["a", "b", "c"], "v").await;
     cluster.kill(1).await;
     cluster.open(2).await;
     // Member 2 lacks entries, so only the tiebreaker can be elected.

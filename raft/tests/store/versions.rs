@@ -25,20 +25,13 @@ async fn start(groups: u32, held: &[u64]) -> Cluster {
     let mut cluster = Cluster::divided(3, &Division { groups, boundaries });
     cluster.rules = MemberRules { strict: false, ..MemberRules::default() };
     cluster.max_versions = held.iter().map(|id| (*id, OLDEST)).collect();
-    for id in 1..=3 {
-        cluster.open(id).await;
-    }
-    for id in 1..=3 {
-        cluster.joined(id).await;
-    }
-    cluster
+    cluster.started().await
 }
 
 async fn restart(cluster: &mut Cluster, id: u64, max: FormatVersion) {
     cluster.kill(id).await;
     cluster.max_versions.insert(id, max);
-    cluster.open(id).await;
-    cluster.joined(id).await;
+    cluster.serve(id).await;
 }
 
 fn disk(cluster: &Cluster, id: u64) -> &MemoryDisk {
@@ -88,9 +81,7 @@ async fn the_cluster_version_is_the_lowest_maximum_of_all_members() {
         for (id, max) in [(1, NEWEST), (2, NEWEST), (1, OLDEST), (3, NEWEST), (2, OLDEST), (1, NEWEST)] {
             restart(&mut cluster, id, max).await;
             settles_at(&cluster, &[1, 2, 3], OLDEST, "a member is held").await;
-            for key in ["a", "k", "z"] {
-                cluster.server(id).put(key, "v").await;
-            }
+            cluster.server(id).fill(["a", "k", "z"], "v").await;
         }
         let listed = cluster.store(1).member_versions().into_iter();
         let listed: Vec<_> = listed.map(|member| (member.id, member.build.unwrap().max_version())).collect();
@@ -189,9 +180,7 @@ async fn a_forced_new_cluster_keeps_its_version_or_follows_the_survivor() {
     for (held, want) in [(&[][..], NEWEST), (&[1], OLDEST), (&[2], NEWEST)] {
         let mut cluster = start(3, held).await;
         tokio::time::sleep(Duration::from_secs(2)).await;
-        for id in 1..=3 {
-            cluster.kill(id).await;
-        }
+        cluster.kill_all(1..=3).await;
         cluster.forces_new_cluster = true;
         cluster.open(1).await;
         if held.is_empty() {
@@ -249,8 +238,7 @@ async fn an_old_directory_is_marked_at_its_start_and_a_majority_raises_the_versi
     assert_eq!(cluster.store(1).cluster_version(), OLDEST, "it does not wait for member 3");
     let revision = cluster.server(1).put("z", "v").await;
     assert_eq!(marked(disk(&cluster, 3)).number(), 2);
-    cluster.open(3).await;
-    cluster.joined(3).await;
+    cluster.serve(3).await;
     settles_at(&cluster, &[1, 2, 3], OLDEST, "it has caught up").await;
     assert_eq!(cluster.server(3).get("z", 0).await.unwrap().mod_revision, revision);
 }

@@ -7,11 +7,7 @@ use engine::disk::MemoryDisk;
 use raft::request::TxnOp;
 use raft::{Budget, WatchCreate, WatchQuota, WatchStream};
 
-use crate::harness::{Server, bytes, events, next, put, silent, txn};
-
-fn watch(key: &str, end: &str, start_revision: i64) -> WatchCreate {
-    WatchCreate { key: bytes(key), range_end: bytes(end), start_revision, ..WatchCreate::default() }
-}
+use crate::harness::{Server, bytes, events, next, put, silent, txn, watch, watching};
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_gets_what_comes_and_nothing_else() {
@@ -81,9 +77,7 @@ async fn the_past_is_watched_from_any_kept_revision_also_after_a_restart() {
     server.kill().await;
     let server = Server::open(&disk).await;
     for start in [2, 1000, 2999, 3001] {
-        let mut stream = server.store.watch_stream();
-        stream.create(watch("k3", "", start));
-        assert!(next(&mut stream).await.created);
+        let mut stream = watching(&server.store, watch("k3", "", start)).await;
         let want: Vec<String> = (0..3000)
             .filter(|n| n % 10 == 3 && n + 2 >= start)
             .map(|n| format!("put k3={n:0>100}@{}", n + 2))
@@ -207,9 +201,7 @@ async fn progress_is_promised_only_for_what_was_delivered() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_in_the_future_waits_for_its_revision() {
     let server = Server::open(&MemoryDisk::new()).await;
-    let mut stream = server.store.watch_stream();
-    stream.create(watch("a", "", 4));
-    assert!(next(&mut stream).await.created);
+    let mut stream = watching(&server.store, watch("a", "", 4)).await;
     stream.progress();
     server.put("a", "1").await;
     server.put("a", "2").await;
@@ -221,9 +213,7 @@ async fn a_watch_in_the_future_waits_for_its_revision() {
 #[tokio::test(start_paused = true)]
 async fn a_slow_reader_loses_nothing() {
     let server = Server::open(&MemoryDisk::new()).await;
-    let mut stream = server.store.watch_stream();
-    stream.create(watch("a", "", 0));
-    assert!(next(&mut stream).await.created);
+    let mut stream = watching(&server.store, watch("a", "", 0)).await;
     let value = "v".repeat(100_000);
     for _ in 0..200 {
         server.put("a", &value).await;
@@ -251,9 +241,7 @@ async fn history_is_read_on_only_once_what_was_read_is_on_its_way() {
         server.put("a", &"v".repeat(1000)).await;
     }
     let whole = answers.piece_bytes();
-    let mut stream = server.store.watch_stream();
-    stream.create(watch("a", "", 2));
-    assert!(next(&mut stream).await.created);
+    let mut stream = watching(&server.store, watch("a", "", 2)).await;
     assert!(next(&mut stream).await.events.len() > 10, "a piece of history");
     let held = answers.hold(60_000);
     assert_eq!(answers.piece_bytes(), whole, "no second piece waits behind it");
@@ -265,9 +253,8 @@ async fn an_idle_watch_is_told_its_progress_if_it_asked() {
     let disk = MemoryDisk::new();
     let config = raft::StoreConfig { progress_interval_ms: 100, ..crate::harness::config() };
     let server = Server::open_with(&disk, crate::harness::small(), config).await;
-    let mut stream = server.store.watch_stream();
-    stream.create(WatchCreate { progress_notify: true, ..watch("a", "", 0) });
-    assert!(next(&mut stream).await.created);
+    let mut stream =
+        watching(&server.store, WatchCreate { progress_notify: true, ..watch("a", "", 0) }).await;
     server.put("other", "1").await;
     tokio::time::sleep(Duration::from_millis(1)).await;
     let note = next(&mut stream).await;
@@ -304,9 +291,7 @@ async fn previous_pairs_and_filters() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_that_a_compaction_ends_is_promised_nothing_before() {
     let server = Server::open(&MemoryDisk::new()).await;
-    let mut stream = server.store.watch_stream();
-    stream.create(WatchCreate { prev_kv: true, ..watch("a", "", 0) });
-    assert!(next(&mut stream).await.created);
+    let mut stream = watching(&server.store, WatchCreate { prev_kv: true, ..watch("a", "", 0) }).await;
     for _ in 0..5 {
         server.put("a", "v").await;
     }
@@ -360,9 +345,7 @@ async fn a_compaction_that_overtakes_previous_pairs_ends_the_watch() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_that_is_cancelled_is_told_what_came_before() {
     let server = Server::open(&MemoryDisk::new()).await;
-    let mut stream = server.store.watch_stream();
-    stream.create(watch("a", "", 0));
-    assert!(next(&mut stream).await.created);
+    let mut stream = watching(&server.store, watch("a", "", 0)).await;
     server.put("a", "1").await;
     tokio::time::sleep(Duration::from_millis(1)).await;
     // The promise covers the change, whatever becomes of its watcher.

@@ -6,19 +6,15 @@ use std::time::Duration;
 use engine::disk::MemoryDisk;
 use futures_util::FutureExt as _;
 use raft::policy::Class;
-use raft::request::{Range, TxnOp};
+use raft::request::TxnOp;
 use raft::{WatchCreate, WatchStream};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-use crate::harness::{Server, bytes, config, events, next, put, silent, small, txn};
+use crate::harness::{Server, config, events, next, put, range, silent, small, txn, watch};
 
 const STEP: u64 = 1024;
 const WATCHES: u64 = 3 * STEP;
-
-fn watch(key: &str, start_revision: i64) -> WatchCreate {
-    WatchCreate { key: bytes(key), start_revision, ..WatchCreate::default() }
-}
 
 /// A stream with `count` live watches, and nothing queued.
 async fn live(server: &Server, count: u64, create: impl Fn(u64) -> WatchCreate) -> WatchStream {
@@ -56,7 +52,7 @@ async fn catch_up_during_writes(nth: usize) -> u64 {
     // The keys without events sort before and after the one that is written.
     let key = |id: usize| if id.is_multiple_of(nth) { "b" } else { ["a", "c"][id % 2] };
     let mut got = vec![Vec::new(); WATCHES as usize];
-    (0..got.len()).for_each(|id| stream.create(watch(key(id), start)));
+    (0..got.len()).for_each(|id| stream.create(watch(key(id), "", start)));
     let mut lagging = WATCHES;
     for _ in 0..20 {
         while let Some(response) = stream.next().now_or_never() {
@@ -85,7 +81,7 @@ async fn scans_that_find_no_event_count_towards_a_step() {
     let server = Server::open(&MemoryDisk::new()).await;
     let start = server.put("a", "v").await;
     let mut stream = server.store.watch_stream();
-    (0..STEP).for_each(|_| stream.create(WatchCreate { no_put: true, ..watch("a", start) }));
+    (0..STEP).for_each(|_| stream.create(WatchCreate { no_put: true, ..watch("a", "", start) }));
     assert!(next(&mut stream).await.created);
     assert_eq!(server.store.metrics().slow_watchers, STEP - 64);
 }
@@ -97,7 +93,7 @@ async fn compacted_watches_are_canceled_in_steps() {
     let compacted = server.put("a", "2").await;
     server.store.compact(compacted).await.expect("compacted");
     let mut stream = server.store.watch_stream();
-    (0..WATCHES).for_each(|_| stream.create(watch("a", start)));
+    (0..WATCHES).for_each(|_| stream.create(watch("a", "", start)));
     for steps in 1..=WATCHES {
         assert!(next(&mut stream).await.created);
         assert_eq!(server.store.metrics().watchers, WATCHES.saturating_sub(steps * STEP));
@@ -112,7 +108,7 @@ async fn compacted_watches_are_canceled_in_steps() {
 async fn a_stream_yields_after_each_watch_whose_previous_value_is_compacted() {
     let server = Server::open(&MemoryDisk::new()).await;
     server.put("a", "1").await;
-    let mut stream = live(&server, 3, |_| WatchCreate { prev_kv: true, ..watch("a", 0) }).await;
+    let mut stream = live(&server, 3, |_| WatchCreate { prev_kv: true, ..watch("a", "", 0) }).await;
     let compacted = server.put("a", "2").await;
     server.store.compact(compacted).await.expect("compacted");
     sleep(Duration::from_millis(20)).await;
@@ -125,8 +121,8 @@ async fn a_stream_yields_after_each_watch_whose_previous_value_is_compacted() {
 #[tokio::test(start_paused = true)]
 async fn a_closed_stream_is_freed_in_steps() {
     let server = Server::open(&MemoryDisk::new()).await;
-    let mut other = live(&server, 1, |_| watch("a", 0)).await;
-    drop(live(&server, WATCHES, |_| watch("a", 0)).await);
+    let mut other = live(&server, 1, |_| watch("a", "", 0)).await;
+    drop(live(&server, WATCHES, |_| watch("a", "", 0)).await);
     let mut left = WATCHES + 1;
     for _ in 0..20 {
         let before = std::mem::replace(&mut left, server.store.metrics().watchers);
@@ -135,7 +131,7 @@ async fn a_closed_stream_is_freed_in_steps() {
         yield_now().await;
     }
     assert_eq!((left, server.store.metrics().watch_streams), (1, 1));
-    drop(live(&server, WATCHES, |_| watch("a", 0)).await);
+    drop(live(&server, WATCHES, |_| watch("a", "", 0)).await);
     server.put("a", "v").await;
     assert_eq!(events(&next(&mut other).await), ["put a=v@2"]);
 }
@@ -149,7 +145,7 @@ async fn periodic_progress_visits_each_watch_once_in_steps() {
     )
     .await;
     let notified = [STEP - 1, STEP, WATCHES - 1];
-    let create = |id| WatchCreate { progress_notify: notified.contains(&id), ..watch("a", 0) };
+    let create = |id| WatchCreate { progress_notify: notified.contains(&id), ..watch("a", "", 0) };
     let mut stream = live(&server, WATCHES, create).await;
     for _ in 0..2 {
         sleep(Duration::from_millis(200)).await;
@@ -166,7 +162,7 @@ async fn periodic_progress_visits_each_watch_once_in_steps() {
 #[tokio::test(start_paused = true)]
 async fn a_future_start_holds_back_progress_until_it_is_reached_or_canceled() {
     let server = Server::open(&MemoryDisk::new()).await;
-    let mut stream = live(&server, 3, |id| watch("a", if id < 2 { 9 } else { 2 })).await;
+    let mut stream = live(&server, 3, |id| watch("a", "", if id < 2 { 9 } else { 2 })).await;
     server.put("b", "v").await;
     for id in 0..2 {
         stream.progress();
@@ -182,7 +178,7 @@ async fn a_future_start_holds_back_progress_until_it_is_reached_or_canceled() {
 #[tokio::test(start_paused = true)]
 async fn the_hub_yields_between_batches_for_many_watches() {
     let (server, watches) = (Server::open(&MemoryDisk::new()).await, 8 * STEP);
-    let mut stream = live(&server, watches, |_| watch("k0", 0)).await;
+    let mut stream = live(&server, watches, |_| watch("k0", "", 0)).await;
     // The hub rests after the first batch. The others are too large to be joined.
     for _ in 0..5 {
         let puts = (0..40).map(|n| TxnOp::Put(put(&format!("k{n}"), "v"))).collect();
@@ -207,11 +203,11 @@ async fn the_hub_yields_between_batches_for_many_watches() {
 async fn progress_is_not_below_an_event_that_was_read_ahead_of_the_hub() {
     let server = Server::open(&MemoryDisk::new()).await;
     // These watches make the hub rest after the first put.
-    let _busy = live(&server, STEP, |_| watch("a", 0)).await;
+    let _busy = live(&server, STEP, |_| watch("a", "", 0)).await;
     let start = server.put("a", "1").await;
     sleep(Duration::from_millis(1)).await;
     let mut stream = server.store.watch_stream();
-    stream.create(watch("a", start));
+    stream.create(watch("a", "", start));
     stream.progress();
     server.put("a", "2").await;
     assert!(next(&mut stream).await.created);
@@ -225,14 +221,14 @@ async fn progress_is_not_below_an_event_that_was_read_ahead_of_the_hub() {
 async fn a_live_watcher_that_falls_behind_does_not_queue_with_lists() {
     const PUTS: usize = 200;
     let server = Server::open(&MemoryDisk::new()).await;
-    let mut slipped = live(&server, 1, |_| watch("a", 0)).await;
+    let mut slipped = live(&server, 1, |_| watch("a", "", 0)).await;
     for _ in 0..PUTS {
         server.put("a", &"v".repeat(30_000)).await;
     }
     assert_eq!(server.store.metrics().slow_watchers, 1);
     let mut lists = tokio::task::JoinSet::new();
     for _ in 0..100 {
-        let all = Range { key: bytes("a"), range_end: bytes("b"), ..Range::default() };
+        let all = range("a", "b");
         let list = crate::read::open(&server, all).await;
         lists.spawn(async move { while list.paced(|| true).await {} });
     }
@@ -247,6 +243,6 @@ async fn a_live_watcher_that_falls_behind_does_not_queue_with_lists() {
     let ((), waits) = with_yields(catch_up).await;
     assert!(waits < 15, "{waits} waits for about 60 steps");
     assert_eq!(served(), before);
-    live(&server, 1, |_| watch("a", 2)).await;
+    live(&server, 1, |_| watch("a", "", 2)).await;
     assert_eq!(served(), before + 1, "a watch that starts in the past is a list");
 }

@@ -18,8 +18,8 @@ use crate::harness::cluster::{Cluster, slot};
 use crate::harness::cold_disk::ColdDisk;
 use crate::harness::division::three;
 use crate::harness::logs::lines_of;
-use crate::harness::{Server, bytes, config, delete, small, txn};
-use crate::sets::{start, until};
+use crate::harness::{Server, bytes, config, delete, range, small, txn};
+use crate::sets::until;
 
 const SECOND: Duration = Duration::from_secs(1);
 const READS_PER_MB_MAX: u64 = 40;
@@ -79,7 +79,7 @@ async fn aged(mut cluster: Cluster, shape: Shape) -> Cluster {
     for (id, disk) in (1..).zip(&cluster.disks) {
         cluster.cold.insert(id, ColdDisk::over(disk));
     }
-    let cluster = start(cluster).await;
+    let cluster = cluster.started().await;
     let store = cluster.store(1);
     fill(store, shape, 1, b"").await;
     store.compact(store.revision()).await.expect("it succeeds");
@@ -107,7 +107,7 @@ async fn aged(mut cluster: Cluster, shape: Shape) -> Cluster {
 }
 
 async fn keys(store: &Store) -> Vec<KeyValue> {
-    let all = Range { key: bytes("a"), range_end: bytes("z"), ..Range::default() };
+    let all = range("a", "z");
     store.range(all).await.expect("it succeeds").answer.kvs
 }
 
@@ -121,9 +121,8 @@ fn has_secret(disk: &MemoryDisk) -> bool {
 async fn check_copy(cluster: &mut Cluster, id: u64, source: u64) {
     assert!(!has_secret(&cluster.disks[slot(id)]));
     cluster.servers.iter().flatten().for_each(|server| _ = server.upkeep.send_replace(true));
-    cluster.open(id).await;
-    cluster.joined(id).await;
-    let local = Range { key: bytes("a"), range_end: bytes("z"), serializable: true, ..Range::default() };
+    cluster.serve(id).await;
+    let local = Range { serializable: true, ..range("a", "z") };
     let want = keys(cluster.store(source)).await;
     until("it has caught up", async || cluster.store(id).revision() >= cluster.store(source).revision())
         .await;
@@ -183,7 +182,7 @@ async fn a_member_joins_with_few_reads_of_a_follower() {
 
 #[tokio::test(start_paused = true)]
 async fn a_copy_logs_the_size_of_values_that_were_never_flushed() {
-    let mut cluster = start(Cluster::new(1)).await;
+    let mut cluster = Cluster::new(1).started().await;
     cluster.server(1).put("a", &"v".repeat(100)).await;
     sleep(7 * SECOND).await;
     let new = cluster.add(true).await.unwrap();
@@ -294,7 +293,7 @@ async fn a_distant_copy_takes_few_round_trips() {
     for is_compacted in [true, false] {
         let mut cluster = Cluster::new(1);
         cluster.options = options();
-        let mut cluster = start(cluster).await;
+        let mut cluster = cluster.started().await;
         fill(cluster.store(1), Shape(5_000, 4_000), 1, b"").await;
         if is_compacted {
             cluster.store(1).compact(cluster.store(1).revision()).await.unwrap();
@@ -462,7 +461,7 @@ async fn the_members_of_a_stopped_store_are_found_without_reading_its_flushed_lo
     for division in [Division::default(), three()] {
         let mut cluster = Cluster::divided(1, &division);
         cluster.options = options();
-        let mut cluster = start(cluster).await;
+        let mut cluster = cluster.started().await;
         fill(cluster.store(1), Shape(5_000, 4_000), 1, b"").await;
         sleep(7 * SECOND).await;
         let new = cluster.add(true).await.unwrap();

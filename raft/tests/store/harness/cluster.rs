@@ -13,7 +13,7 @@ use raft::{
 
 use super::cold_disk::ColdDisk;
 use super::network::Network;
-use super::{Server, config, small};
+use super::{Server, config, small, wait_while};
 
 /// A member that has not started.
 pub(crate) fn member(id: u64) -> Member {
@@ -67,19 +67,18 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts all members, and waits until each serves.
     pub(crate) async fn start(members: u64) -> Cluster {
-        Cluster::start_with(members, MemberRules::default()).await
+        Cluster::new(members).started().await
     }
 
     /// Starts all members with these rules, and waits until each serves.
     pub(crate) async fn start_with(members: u64, rules: MemberRules) -> Cluster {
-        let mut cluster = Cluster { rules, ..Cluster::new(members) };
-        for id in 1..=members {
-            cluster.open(id).await;
-        }
-        for id in 1..=members {
-            cluster.joined(id).await;
-        }
-        cluster
+        Cluster { rules, ..Cluster::new(members) }.started().await
+    }
+
+    /// Opens all members, and waits until each serves.
+    pub(crate) async fn started(mut self) -> Cluster {
+        self.serve_all(1..self.next_id()).await;
+        self
     }
 
     /// Creates a cluster without starting its members.
@@ -150,6 +149,31 @@ impl Cluster {
         self.servers[at] = Some(server);
     }
 
+    pub(crate) async fn open_all(&mut self, ids: impl IntoIterator<Item = u64>) {
+        for id in ids {
+            Box::pin(self.open(id)).await;
+        }
+    }
+
+    /// Opens a member, and waits until it serves.
+    pub(crate) async fn serve(&mut self, id: u64) {
+        self.serve_all([id]).await;
+    }
+
+    /// Opens these members, and then waits until each serves.
+    pub(crate) async fn serve_all(&mut self, ids: impl IntoIterator<Item = u64> + Clone) {
+        self.open_all(ids.clone()).await;
+        for id in ids {
+            self.joined(id).await;
+        }
+    }
+
+    /// Kills a member, opens it again, and waits until it serves.
+    pub(crate) async fn restart(&mut self, id: u64) {
+        self.kill(id).await;
+        self.serve(id).await;
+    }
+
     pub(crate) fn identity(&self, id: u64) -> Identity {
         let at = slot(id);
         let identity = Identity::new(self.origins[at].clone(), self.stores[at]);
@@ -199,6 +223,12 @@ impl Cluster {
     pub(crate) async fn join(&mut self, id: u64) {
         self.copy_to(id).await;
         self.open(id).await;
+    }
+
+    /// Like `join`, and waits until the member serves.
+    pub(crate) async fn join_and_serve(&mut self, id: u64) {
+        self.copy_to(id).await;
+        self.serve(id).await;
     }
 
     /// Installs a snapshot from the peers on a member. May be cancelled and called again.
@@ -260,6 +290,30 @@ impl Cluster {
         self.network.cut(id, true);
         self.servers[slot(id)].take().expect("it is up").kill().await;
         self.network.cut(id, false);
+    }
+
+    pub(crate) async fn kill_all(&mut self, ids: impl IntoIterator<Item = u64>) {
+        for id in ids {
+            self.kill(id).await;
+        }
+    }
+
+    /// Has member `at` transfer a group's leadership to member `to`, and waits until it sees the transfer.
+    pub(crate) async fn lead(&self, at: u64, group: u32, to: u64) {
+        self.store(at).group_lead(group, to).await.expect("told");
+        let leader = || self.store(at).groups().expect("they are known")[group as usize].leader;
+        wait_while(Duration::from_millis(20), || leader() != to).await;
+    }
+
+    /// The terms of all groups, as member `at` knows them.
+    pub(crate) fn terms(&self, at: u64) -> Vec<u64> {
+        self.store(at).groups().expect("they are known").iter().map(|group| group.term).collect()
+    }
+
+    /// Members 1 to `N` in a circle, starting with the leader.
+    pub(crate) async fn roles<const N: usize>(&self) -> [u64; N] {
+        let leader = self.leader().await;
+        std::array::from_fn(|rank| (leader - 1 + rank as u64) % N as u64 + 1)
     }
 
     pub(crate) fn server(&self, id: u64) -> &Server {

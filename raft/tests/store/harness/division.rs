@@ -3,27 +3,28 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::disk::MemoryDisk;
 use raft::request::RangeChange;
 use raft::{Division, WatchCreate, WatchStream};
 
 use super::cluster::Cluster;
-use super::{Server, bytes, events, next};
+use super::{Server, bytes, config, events, next, small};
 
 /// Keys below `b` and from `d` on are the home group's, `b...` group 1's, `c...` group 2's.
 pub(crate) fn three() -> Division {
     Division { groups: 3, boundaries: ["b", "c", "d"].map(str::to_owned).into() }
 }
 
+/// Opens a single member with three groups.
+pub(crate) async fn open_divided(disk: &MemoryDisk) -> Server {
+    let mut config = config();
+    config.identity.origin.division = three();
+    Server::open_with(disk, small(), config).await
+}
+
 /// Starts three members with three groups, and waits until all serve.
 pub(crate) async fn started() -> Cluster {
-    let mut cluster = Cluster::divided(3, &three());
-    for id in 1..=3 {
-        cluster.open(id).await;
-    }
-    for id in 1..=3 {
-        cluster.joined(id).await;
-    }
-    cluster
+    Cluster::divided(3, &three()).started().await
 }
 
 /// Like `started`, with leaders as after [`spread`].

@@ -19,7 +19,7 @@ use raft::request::{
 };
 use raft::{
     Budget, Committer, Dialer, Identity, LogReads, MemberRules, Origin, Spawner, Store, StoreConfig,
-    WatchAnswer, WatchStream,
+    WatchAnswer, WatchCreate, WatchStream,
 };
 use tokio::sync::{Notify, watch};
 
@@ -190,6 +190,13 @@ impl Server {
         self.store.put(put(key, value)).await.expect("put").revision
     }
 
+    /// Puts `value` under each of `keys` in turn.
+    pub(crate) async fn fill(&self, keys: impl IntoIterator<Item = impl AsRef<str>>, value: &str) {
+        for key in keys {
+            self.put(key.as_ref(), value).await;
+        }
+    }
+
     pub(crate) async fn delete(&self, key: &str) -> i64 {
         self.store.delete_range(delete(key, "")).await.expect("delete").revision
     }
@@ -224,6 +231,14 @@ pub(crate) fn delete(key: &str, end: &str) -> DeleteRange {
     DeleteRange { key: bytes(key), range_end: bytes(end), prev_kv: false }
 }
 
+pub(crate) fn range(key: &str, end: &str) -> Range {
+    Range { key: bytes(key), range_end: bytes(end), ..Range::default() }
+}
+
+pub(crate) fn watch(key: &str, end: &str, start_revision: i64) -> WatchCreate {
+    WatchCreate { key: bytes(key), range_end: bytes(end), start_revision, ..WatchCreate::default() }
+}
+
 pub(crate) fn compare(key: &str, result: CompareResult, target: CompareTarget) -> Compare {
     Compare { key: bytes(key), range_end: Bytes::new(), result, target }
 }
@@ -239,6 +254,24 @@ pub(crate) async fn wait_while(pause: Duration, holds: impl Fn() -> bool) {
         assert!(tokio::time::Instant::now() < deadline, "the condition still holds after a minute");
         tokio::time::sleep(pause).await;
     }
+}
+
+/// Waits until `holds`; panics after a minute.
+pub(crate) async fn eventually(what: &str, holds: impl Fn() -> bool) {
+    let waiting = async {
+        while !holds() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), waiting).await.expect(what);
+}
+
+/// A new stream with one watch, whose creation has been confirmed.
+pub(crate) async fn watching(store: &Store, create: WatchCreate) -> WatchStream {
+    let mut stream = store.watch_stream();
+    stream.create(create);
+    assert!(next(&mut stream).await.created);
+    stream
 }
 
 /// The next answer of a stream; there must be one within a second.

@@ -8,7 +8,7 @@ use engine::disk::{Disk, MemoryDisk};
 use raft::request::{KeyValue, Put, Range};
 use raft::{Archive, Division, Identity, Store};
 
-use super::{move_range, refusal, six, start};
+use super::{move_range, refusal, six};
 use crate::harness::cluster::Cluster;
 use crate::harness::{Server, bytes, config, put, small};
 
@@ -135,7 +135,7 @@ async fn a_restore_into_other_sets_gives_each_its_keys_and_keeps_the_leases() {
     assert!(ids.iter().all(|id| *id == ids[0]), "one cluster: {ids:x?}");
     assert_ne!(restore(1, 12, &MemoryDisk::new()), ids[0], "the points differ only in another set's key");
 
-    let mut restored = start(restored).await;
+    let mut restored = restored.started().await;
     for (member, own) in [(1, 1), (5, 3), (9, 2)] {
         let store = restored.store(member);
         assert_eq!((&keys(store, 0).await, store.revision()), (&wanted, 13), "member {member}");
@@ -159,8 +159,7 @@ async fn a_stale_survivor_gives_checkpoints_repeatedly_and_after_a_restart() {
         let mut cluster = filled().await;
         let wanted = keys(cluster.store(4), 0).await;
         miss_a_write(&mut cluster).await;
-        cluster.kill(5).await;
-        cluster.kill(6).await;
+        cluster.kill_all([5, 6]).await;
         for _ in 0..later_writes {
             cluster.store(1).put(put("a", "later")).await.expect("written");
         }

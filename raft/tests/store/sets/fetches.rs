@@ -8,10 +8,10 @@ use tokio::time::sleep;
 
 use super::{move_range, six};
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, compare, put, txn};
+use crate::harness::{bytes, compare, put, range, txn};
 
 fn get(key: &str, revision: i64) -> TxnOp {
-    TxnOp::Range(Range { key: bytes(key), revision, ..Range::default() })
+    TxnOp::Range(Range { revision, ..range(key, "") })
 }
 
 /// A transaction that compares the value of `x`, which is in set 1.
@@ -26,8 +26,7 @@ async fn delayed<T>(
     request: impl AsyncFnOnce(&raft::Store) -> T,
     event: impl AsyncFnOnce(&raft::Store),
 ) -> T {
-    let leader = cluster.leader().await;
-    let gateway = leader % 3 + 1;
+    let [leader, gateway, _] = cluster.roles().await;
     let hold = |hold| (4..=6).for_each(|holder| cluster.network.hold(gateway, holder, hold));
     hold(true);
     let meanwhile = async {
@@ -81,9 +80,7 @@ async fn a_transaction_keeps_fetching_when_the_last_other_set_is_removed() {
     assert_eq!(cluster.store(1).group_add_to_set(0).await, Ok(3));
     let now = cluster.server(1).put("a", "1").await;
     move_range(&cluster, "x", 3).await;
-    for id in 4..=6 {
-        cluster.kill(id).await;
-    }
+    cluster.kill_all(4..=6).await;
     let store = cluster.store(1);
     // The first round waits for the dead set, which has the past of `x`. Only the second one finds that `b`
     // is needed.

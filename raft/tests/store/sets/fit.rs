@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::{refusal, set, start, unstarted, until};
+use super::{refusal, set, unstarted, until};
 use crate::harness::cluster::Cluster;
 use crate::harness::division::to;
 
@@ -14,14 +14,12 @@ const QUOTA_BYTES: i64 = 200_000;
 async fn with_small_member() -> Cluster {
     let mut cluster = unstarted();
     cluster.quotas = [(3, QUOTA_BYTES)].into_iter().collect();
-    start(cluster).await
+    cluster.started().await
 }
 
 /// Writes more than `QUOTA_BYTES` to set 1.
 async fn fill(cluster: &Cluster) {
-    for number in 10..50 {
-        cluster.server(1).put(&format!("z{number}"), &"v".repeat(6000)).await;
-    }
+    cluster.server(1).fill((10..50).map(|number| format!("z{number}")), &"v".repeat(6000)).await;
 }
 
 async fn notes(cluster: &Cluster, member: u64) -> String {
@@ -64,9 +62,7 @@ async fn a_move_that_no_longer_fits_is_cancelled_with_a_reason() {
     assert_eq!((set(&cluster, 1).await.keys, store.alarms()), (40 - moved, vec![]));
 
     cluster.store(5).flush().await.expect("flushed");
-    cluster.kill(5).await;
-    cluster.open(5).await;
-    cluster.joined(5).await;
+    cluster.restart(5).await;
     let notes = notes(&cluster, 5).await;
     assert!(notes.contains(&format!("cancelled after {moved} keys: replica set 0 stores")), "{notes}");
 }
@@ -76,7 +72,7 @@ async fn one_members_alarm_makes_its_whole_set_free_space() {
     let mut cluster = unstarted();
     // The quota is less than a segment, which a member does not end by itself.
     cluster.quotas = [(3, 40_000)].into_iter().collect();
-    let cluster = start(cluster).await;
+    let cluster = cluster.started().await;
     let store = cluster.store(1);
     // Member 3 rejects the last puts if it leads.
     for _ in 0..8 {

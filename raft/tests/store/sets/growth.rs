@@ -7,13 +7,9 @@ use super::{add_set, grow, move_range, refusal, set, six, until};
 use crate::harness::bytes;
 use crate::harness::cluster::{Cluster, member};
 
-async fn three() -> Cluster {
-    Cluster::start(3).await
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_default_cluster_grows_by_a_set_and_shrinks_back() {
-    let mut cluster = three().await;
+    let mut cluster = Cluster::start(3).await;
     let old = cluster.server(1).put("z", "old").await;
     cluster.store(1).compact(old).await.unwrap();
     cluster.server(1).put("z", "new").await;
@@ -25,9 +21,7 @@ async fn a_default_cluster_grows_by_a_set_and_shrinks_back() {
     cluster.store(4).range_change(RangeChange::Split(bytes("m"))).await.unwrap();
     move_range(&cluster, "z", 2).await;
     cluster.server(2).put("z", "moved").await;
-    cluster.kill(5).await;
-    cluster.open(5).await;
-    cluster.joined(5).await;
+    cluster.restart(5).await;
     assert_eq!((cluster.store(5).own_set(), cluster.store(5).metrics().keys), (1, 1));
     assert!(refusal(cluster.store(1).remove_set(1).await).contains("still owns keys"));
     assert!(refusal(cluster.store(1).remove_set(0).await).contains("runs the home group"));
@@ -55,15 +49,13 @@ async fn a_default_cluster_grows_by_a_set_and_shrinks_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_set_that_never_started_or_is_dead_can_be_removed() {
-    let mut cluster = three().await;
+    let mut cluster = Cluster::start(3).await;
     assert_eq!(add_set(&mut cluster).await, 1);
     assert_eq!(cluster.store(2).add_set([4, 5, 6].map(member).into()).await, Ok(1), "a repeated request");
     cluster.server(1).put("a", "1").await;
     cluster.store(3).remove_set(1).await.unwrap();
     assert_eq!(grow(&mut cluster).await, 2);
-    for id in 7..=9 {
-        cluster.kill(id).await;
-    }
+    cluster.kill_all(7..=9).await;
     cluster.store(2).remove_set(2).await.unwrap();
     assert_eq!(cluster.store(2).members().len(), 3);
     assert_eq!(cluster.server(2).put("z", "1").await, 3);
@@ -72,29 +64,23 @@ async fn a_set_that_never_started_or_is_dead_can_be_removed() {
 
 #[tokio::test(start_paused = true)]
 async fn the_first_group_waits_for_all_members_and_survives_a_restart_of_all() {
-    let mut cluster = three().await;
+    let mut cluster = Cluster::start(3).await;
     add_set(&mut cluster).await;
     for id in [4, 5] {
-        cluster.join(id).await;
-        cluster.joined(id).await;
+        cluster.join_and_serve(id).await;
     }
     cluster.server(4).put("a", "1").await;
     assert_eq!(set(&cluster, 1).await.groups, [0; 0]);
     let (key, range_end) = cluster.store(4).own_interval();
     let own = cluster.store(4).range(raft::request::Range { key, range_end, ..Default::default() }).await;
     assert_eq!(own.unwrap().answer.count, 0);
-    for id in 1..=5 {
-        cluster.kill(id).await;
-    }
-    for id in 1..=5 {
-        cluster.open(id).await;
-    }
+    cluster.kill_all(1..=5).await;
+    cluster.open_all(1..=5).await;
     cluster.joined(1).await;
     // The member that never came is replaced.
     cluster.store(1).member_change(MemberChange::Remove(6)).await.unwrap();
     let id = cluster.add(false).await.unwrap();
-    cluster.join(id).await;
-    cluster.joined(id).await;
+    cluster.join_and_serve(id).await;
     until("the set has a group", async || set(&cluster, 1).await.groups == [2]).await;
     move_range(&cluster, "a", 2).await;
     assert_eq!(cluster.server(id).put("a", "2").await, 3);
@@ -102,7 +88,7 @@ async fn the_first_group_waits_for_all_members_and_survives_a_restart_of_all() {
 
 #[tokio::test(start_paused = true)]
 async fn a_bad_set_is_refused_before_anything_changes() {
-    let cluster = three().await;
+    let cluster = Cluster::start(3).await;
     let store = cluster.store(1);
     assert!(refusal(store.add_set([4, 5].map(member).into()).await).contains("3 or 5 members, not 2"));
     assert!(refusal(store.add_set(Vec::new()).await).contains("not 0"));
@@ -113,7 +99,7 @@ async fn a_bad_set_is_refused_before_anything_changes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_held_member_cannot_join_a_set_of_a_raised_cluster() {
-    let mut cluster = three().await;
+    let mut cluster = Cluster::start(3).await;
     add_set(&mut cluster).await;
     cluster.max_versions.insert(4, FormatVersion::OLDEST);
     let error = cluster.try_copy_to(4).await.unwrap_err();
@@ -137,8 +123,7 @@ async fn members_are_replaced_within_their_set() {
     let other = raft::request::Member { is_learner: true, ..member(99) };
     assert_eq!(cluster.store(1).member_add_to_set(other.clone(), 1).await, Err(Error::TooManyLearners));
     cluster.store(1).member_add_to_set(other, 0).await.expect("the limit is per set");
-    cluster.join(id).await;
-    cluster.joined(id).await;
+    cluster.join_and_serve(id).await;
     until("it is promoted", async || cluster.store(1).member_change(MemberChange::Promote(id)).await.is_ok())
         .await;
     until("it votes", async || cluster.store(id).votes()).await;

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use raft::request::{CompareResult, CompareTarget, DeleteRange, Put, Range, Txn, TxnOp};
+use raft::request::{CompareResult, CompareTarget, DeleteRange, Put, Txn, TxnOp};
 use raft::{Error, Store};
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::six;
 use crate::harness::cluster::Cluster;
-use crate::harness::{Server, bytes, compare, delete, put, txn};
+use crate::harness::{Server, bytes, compare, delete, put, range, txn};
 
 fn only(op: TxnOp) -> Txn {
     txn(vec![], vec![op], vec![])
@@ -47,7 +47,7 @@ async fn concurrent_writes_of_one_key_respond_as_on_a_single_store() {
     let branch = |result, target| {
         txn(vec![compare("z", result, target)], vec![write("y", "yes")], vec![write("y", "no")])
     };
-    let read = TxnOp::Range(Range { key: bytes("y"), range_end: bytes("zz"), ..Range::default() });
+    let read = TxnOp::Range(range("y", "zz"));
     let remove = |prev_kv| {
         let deletion = TxnOp::DeleteRange(DeleteRange { prev_kv, ..delete("z", "zz") });
         txn(vec![], vec![deletion, write("y", "deleted")], vec![])

@@ -35,20 +35,9 @@ pub(crate) fn unstarted() -> Cluster {
 
 /// Starts the six members of `unstarted`, and waits until all serve at the newest cluster version.
 pub(crate) async fn six() -> Cluster {
-    let cluster = start(unstarted()).await;
+    let cluster = unstarted().started().await;
     let is_raised = |id| cluster.store(id).allows(raft::FormatVersion::NEWEST);
     until("the version is raised", async || (1..=6).all(is_raised)).await;
-    cluster
-}
-
-/// Opens all members, and waits until each serves.
-pub(crate) async fn start(mut cluster: Cluster) -> Cluster {
-    for id in 1..cluster.next_id() {
-        cluster.open(id).await;
-    }
-    for id in 1..cluster.next_id() {
-        cluster.joined(id).await;
-    }
     cluster
 }
 
@@ -67,8 +56,7 @@ pub(crate) async fn add_set(cluster: &mut Cluster) -> SetId {
 pub(crate) async fn grow(cluster: &mut Cluster) -> SetId {
     let (first, id) = (cluster.next_id(), add_set(cluster).await);
     for member in first..first + 3 {
-        cluster.join(member).await;
-        cluster.joined(member).await;
+        cluster.join_and_serve(member).await;
     }
     until("the set has a group", async || !set(cluster, id).await.groups.is_empty()).await;
     id

@@ -86,8 +86,7 @@ async fn a_move_finishes_whichever_member_crashes() {
         let moved = cluster.store(victim).sets_without_figures().answer.slices_moved;
         cluster.kill(victim).await;
         until(cluster.store(victim % 6 + 1), |sets| sets.slices_moved > moved || sets.moves.is_empty()).await;
-        cluster.open(victim).await;
-        cluster.joined(victim).await;
+        cluster.serve(victim).await;
     }
     until(cluster.store(1), |sets| sets.moves.is_empty()).await;
     for id in 1..=6 {
@@ -104,9 +103,7 @@ async fn a_set_without_members_stops_only_what_touches_it() {
     let (near, far) = (cluster.server(1).grant(1, 5).await, cluster.server(1).grant(2, 5).await);
     fill(&cluster, "a", 2, near).await;
     fill(&cluster, "x", 2, far).await;
-    for id in 4..=6 {
-        cluster.kill(id).await;
-    }
+    cluster.kill_all(4..=6).await;
     let (store, unavailable) = (cluster.store(2), Err(Error::SetUnavailable(1)));
     assert_eq!(store.range(everything()).await.map(drop), unavailable);
     assert_eq!(store.put(put("x", "1")).await.map(drop), unavailable);
@@ -131,9 +128,7 @@ async fn a_set_without_a_quorum_is_named_and_fails_its_health_check() {
         let groups = cluster.store(4).groups().unwrap();
         let leader = groups.iter().find(|group| group.group == 2).unwrap().leader;
         let survivor = (4..=6).find(|id| (*id == leader) == leader_survives).unwrap();
-        for id in (4..=6).filter(|id| *id != survivor) {
-            cluster.kill(id).await;
-        }
+        cluster.kill_all((4..=6).filter(|id| *id != survivor)).await;
         tokio::time::sleep(std::time::Duration::from_secs(3)).await;
 
         let unavailable = Err(Error::SetUnavailable(1));

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{move_range, refusal, six, until};
 use crate::harness::cluster::{Cluster, member};
 use crate::harness::division::to;
-use crate::harness::{bytes, delete, put, txn};
+use crate::harness::{bytes, delete, put, range, txn};
 
 /// The time limit for a prompt response, far below any timeout.
 const PROMPT: Duration = Duration::from_millis(200);
@@ -46,7 +46,7 @@ async fn assert_writable(store: &Store, within: Duration) {
             .expect("no lock delays it")
             .expect("written")
             .revision;
-        let read = TxnOp::Range(Range { key: bytes("a"), revision, ..Range::default() });
+        let read = TxnOp::Range(Range { revision, ..range("a", "") });
         let across = txn(Vec::new(), vec![read, TxnOp::Put(put("a", "2"))], Vec::new());
         timeout(within, store.txn(across)).await.expect("no claim delays it").expect("written");
         sleep(Duration::from_millis(500)).await;
@@ -80,14 +80,10 @@ async fn a_move_to_a_dead_set_locks_nothing_under_any_home_leader() {
 async fn a_move_outlives_a_source_that_dies_before_a_slice() {
     let mut cluster = six().await;
     cluster.server(1).put("z", "0").await;
-    for id in 4..=6 {
-        cluster.kill(id).await;
-    }
+    cluster.kill_all(4..=6).await;
     cluster.store(1).range_change(to("z", 1)).await.expect("queued");
     assert_writable(cluster.store(1), PROMPT).await;
-    for id in 4..=5 {
-        cluster.open(id).await;
-    }
+    cluster.open_all(4..=5).await;
     until("the move ends", async || cluster.store(1).sets_without_figures().answer.moves.is_empty()).await;
 }
 
@@ -115,9 +111,7 @@ async fn requests_for_a_dead_set_delay_no_other() {
     );
     assert_eq!([both, deletion.map(drop), revocation.map(drop), role.map(drop)], [UNAVAILABLE; 4]);
     puts.into_iter().for_each(|put| assert_eq!(put.map(drop), UNAVAILABLE));
-    for id in 4..=5 {
-        cluster.open(id).await;
-    }
+    cluster.open_all(4..=5).await;
     until("the lease expires", async || cluster.store(1).leases().await.unwrap().answer == [revoked]).await;
 }
 
@@ -128,7 +122,7 @@ async fn a_transaction_that_reads_history_of_a_dead_set_fails_at_once() {
     cluster.server(1).put("z", "1").await;
     move_range(&cluster, "z", 1).await;
     kill(&mut cluster, &[4, 5, 6]).await;
-    let read = TxnOp::Range(Range { key: bytes("z"), revision, ..Range::default() });
+    let read = TxnOp::Range(Range { revision, ..range("z", "") });
     let request = txn(Vec::new(), vec![read, TxnOp::Put(put("a", "1"))], Vec::new());
     assert_eq!(timeout(PROMPT, cluster.store(1).txn(request)).await.unwrap().map(drop), UNAVAILABLE);
 }

@@ -69,9 +69,7 @@ async fn every_kind_of_write_meets_a_quota_in_another_set() {
 #[tokio::test(start_paused = true)]
 async fn a_prefix_that_spans_sets_has_one_limit() {
     let cluster = with_quota(json!({"prefix": "", "hard_keys": 3})).await;
-    for key in ["a", "y", "z"] {
-        cluster.server(1).put(key, "v").await;
-    }
+    cluster.server(1).fill(["a", "y", "z"], "v").await;
     sleep(Duration::from_millis(50)).await;
     for (key, lease) in [("b", 1), ("x", 2)] {
         assert_eq!(cluster.store(1).put(put(key, "v")).await.map(drop), Err(Error::NoSpace), "{key}");
@@ -91,9 +89,7 @@ async fn a_dead_set_keeps_its_share_and_delays_no_write() {
     let mut cluster = with_quota(json!({"prefix": "", "hard_keys": 3})).await;
     cluster.server(1).put("z", "v").await;
     sleep(Duration::from_secs(2)).await;
-    for id in 4..=6 {
-        cluster.kill(id).await;
-    }
+    cluster.kill_all(4..=6).await;
     let (store, start) = (cluster.store(1), Instant::now());
     cluster.server(1).put("a", "v").await;
     assert_eq!(leased_put(&cluster, "b", 1).await, Ok(()));
@@ -102,8 +98,6 @@ async fn a_dead_set_keeps_its_share_and_delays_no_write() {
     assert_eq!(store.put(put("c", "v")).await.map(drop), Err(Error::NoSpace));
     assert!(!store.measure_quota(&store.policy().quotas[0]).await.expect("measured").is_exact);
 
-    cluster.kill(3).await;
-    cluster.open(3).await;
-    cluster.joined(3).await;
+    cluster.restart(3).await;
     assert_eq!(usage(cluster.store(3)).await, (2, 4, false), "it has never seen the share");
 }

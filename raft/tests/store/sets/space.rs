@@ -7,7 +7,7 @@ use raft::Error;
 use raft::request::{MemberChange, Range, RangeChange};
 use tokio::time::sleep;
 
-use super::{move_range, start, unstarted, until};
+use super::{move_range, unstarted, until};
 use crate::harness::cluster::Cluster;
 use crate::harness::{bytes, put};
 
@@ -15,7 +15,7 @@ use crate::harness::{bytes, put};
 async fn full() -> Cluster {
     let mut cluster = unstarted();
     cluster.quotas = (1..=3).map(|id| (id, 200_000)).collect();
-    let cluster = start(cluster).await;
+    let cluster = cluster.started().await;
     cluster.store(1).range_change(RangeChange::Split(bytes("b"))).await.expect("split");
     cluster.server(1).put("b", "live").await;
     let refused = loop {
@@ -57,8 +57,7 @@ async fn a_move_after_the_deletion_keeps_only_the_history_that_a_new_member_need
         cluster.store(1).member_change(MemberChange::Remove(lost)).await.expect("removed");
         cluster.kill(lost).await;
         let id = cluster.add(false).await.expect("added");
-        cluster.join(id).await;
-        cluster.joined(id).await;
+        cluster.join_and_serve(id).await;
         let keys: u64 = cluster.store(id).ranges().expect("counted").iter().map(|range| range.keys).sum();
         assert_eq!(keys, u64::from(lost == 6), "the successor of member {lost} has replayed the move");
         let found = cluster.store(id).range(Range { key: bytes("b"), ..Range::default() }).await;

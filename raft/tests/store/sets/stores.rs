@@ -7,7 +7,7 @@ use engine::{Engine, Revision, Space, Value};
 use futures_util::future::try_join_all;
 use raft::{Store, StoreConfig};
 
-use super::{grow, six, start, unstarted, until};
+use super::{grow, six, unstarted, until};
 use crate::harness::cluster::Cluster;
 use crate::harness::{bytes, config, put, small};
 
@@ -29,7 +29,7 @@ async fn outrun(cluster: &Cluster, prefix: &str) {
 async fn with_short_logs() -> Cluster {
     let mut cluster = unstarted();
     cluster.kept_log_bytes = 64 * 1024;
-    start(cluster).await
+    cluster.started().await
 }
 
 #[tokio::test(start_paused = true)]
@@ -42,8 +42,7 @@ async fn an_absent_member_gets_a_new_store_from_its_own_set() {
         outrun(&cluster, prefix).await;
         cluster.open(6).await;
         cluster.give_up(6).await;
-        cluster.join(6).await;
-        cluster.joined(6).await;
+        cluster.join_and_serve(6).await;
         assert_eq!(cluster.store(6).metrics().keys, keys, "after writes to {prefix}");
         for key in ["a", "z"] {
             assert_eq!(cluster.server(6).get(key, 0).await.unwrap().value, "first");
@@ -55,16 +54,9 @@ async fn an_absent_member_gets_a_new_store_from_its_own_set() {
 async fn the_home_log_is_kept_for_a_set_without_a_majority() {
     let mut cluster = with_short_logs().await;
     cluster.server(1).put("z", "kept").await;
-    for id in 4..=6 {
-        cluster.kill(id).await;
-    }
+    cluster.kill_all(4..=6).await;
     outrun(&cluster, "a").await;
-    for id in 4..=6 {
-        cluster.open(id).await;
-    }
-    for id in 4..=6 {
-        cluster.joined(id).await;
-    }
+    cluster.serve_all(4..=6).await;
     assert_eq!(cluster.server(1).get("z", 0).await.unwrap().value, "kept");
 }
 
@@ -79,8 +71,7 @@ async fn a_member_copies_a_peer_whose_history_starts_where_it_joined() {
     tokio::time::sleep(Duration::from_secs(6)).await;
     let members = cluster.store(1).member_add_to_set(crate::harness::cluster::member(7), 1).await.unwrap();
     let id = cluster.expect(members);
-    cluster.join(id).await;
-    cluster.joined(id).await;
+    cluster.join_and_serve(id).await;
     assert_eq!(cluster.store(id).metrics().keys, 2);
     assert_eq!(cluster.server(id).get("a", 0).await.unwrap().value, "2");
     assert_eq!(cluster.server(id).get("a", old).await.unwrap().value, "1");
@@ -90,7 +81,7 @@ async fn a_member_copies_a_peer_whose_history_starts_where_it_joined() {
 async fn members_are_compared_with_their_own_set() {
     let mut cluster = unstarted();
     cluster.compare_ms = 500;
-    let mut cluster = start(cluster).await;
+    let mut cluster = cluster.started().await;
     cluster.server(1).put("a", "1").await;
     cluster.server(1).put("z", "1").await;
     super::move_range(&cluster, "z", 1).await;
@@ -115,8 +106,7 @@ async fn members_are_compared_with_their_own_set() {
     };
     engine.apply(&[ghost], main);
     cluster.give_up(6).await;
-    cluster.join(6).await;
-    cluster.joined(6).await;
+    cluster.join_and_serve(6).await;
     assert_eq!((cluster.store(6).own_set(), cluster.store(6).metrics().keys), (1, 0));
 }
 
@@ -156,8 +146,7 @@ async fn a_new_cluster_cannot_be_forced() {
         let reason =
             super::refusal(Store::open(opened, config, Vec::new(), Arc::new(|| {}), reads).await.map(drop));
         assert!(reason.contains("restore a backup"), "{reason}");
-        cluster.open(id).await;
-        cluster.joined(id).await;
+        cluster.serve(id).await;
         until("it is as it was", async || cluster.store(id).voters() == [1, 2, 3].into()).await;
     }
 }

@@ -7,9 +7,9 @@ use raft::request::{RangeChange, TxnOp};
 use raft::{Event, WatchAnswer, WatchCreate, WatchStream};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{grow, move_range, six, start, unstarted};
+use super::{grow, move_range, six, unstarted};
 use crate::harness::cluster::Cluster;
-use crate::harness::{Server, bytes, delete, next, put, silent, txn};
+use crate::harness::{Server, bytes, delete, next, put, silent, txn, watching};
 
 /// A watch of an interval, with previous values. An empty `end` is past all keys.
 fn keys(start: &str, end: &str) -> WatchCreate {
@@ -67,15 +67,8 @@ async fn put_all(server: &Server, keys: &[&str], value: &str) -> i64 {
 
 /// Restarts each member, so that its history is in the log alone.
 async fn restart_all(cluster: &mut Cluster) {
-    for id in 1..=6 {
-        cluster.kill(id).await;
-    }
-    for id in 1..=6 {
-        cluster.open(id).await;
-    }
-    for id in 1..=6 {
-        cluster.joined(id).await;
-    }
+    cluster.kill_all(1..=6).await;
+    cluster.serve_all(1..=6).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -193,7 +186,7 @@ async fn requested_progress_is_prompt_and_in_order_with_the_events_of_busy_sets(
 async fn an_idle_watch_gets_periodic_progress_with_the_newest_revision() {
     let mut cluster = unstarted();
     cluster.progress_interval_ms = 200;
-    let cluster = start(cluster).await;
+    let cluster = cluster.started().await;
     let mut stream = watch(cluster.server(1), WatchCreate { progress_notify: true, ..keys("z", "") }).await;
     for key in ["a", "n", "b"] {
         let revision = cluster.server(1).put(key, "v").await;
@@ -281,8 +274,7 @@ async fn a_watch_fails_over_to_another_member_of_its_source() {
         sleep(Duration::from_secs(4)).await;
         let revision = cluster.server(1).put(&format!("z{id}"), "v").await;
         assert_eq!(receive(&mut stream, 1).await, [format!("z{id}@{revision} ->v")]);
-        cluster.open(id).await;
-        cluster.joined(id).await;
+        cluster.serve(id).await;
     }
 }
 
@@ -290,9 +282,7 @@ async fn a_watch_fails_over_to_another_member_of_its_source() {
 async fn a_set_that_is_down_stalls_only_the_watchers_that_touch_it() {
     let mut cluster = six().await;
     let mut stream = watch(cluster.server(1), keys("a", "")).await;
-    for id in 4..=6 {
-        cluster.kill(id).await;
-    }
+    cluster.kill_all(4..=6).await;
     cluster.server(1).put("a", "1").await;
     for end in ["b", ""] {
         stream.create(WatchCreate { start_revision: 2, ..keys("a", end) });
@@ -306,9 +296,7 @@ async fn a_set_that_is_down_stalls_only_the_watchers_that_touch_it() {
     assert_eq!((answer.watch_id, events_of(answer).await), (1, vec!["a@3 1>2".to_owned()]));
     silent(&mut stream).await;
 
-    for id in 4..=6 {
-        cluster.open(id).await;
-    }
+    cluster.open_all(4..=6).await;
     let mut events = receive(&mut stream, 4).await;
     events.sort();
     assert_eq!(events, ["a@2 ->1", "a@2 ->1", "a@3 1>2", "a@3 1>2"]);
@@ -352,9 +340,7 @@ async fn a_catch_up_takes_few_round_trips_and_fetches_each_change_once() {
 #[tokio::test(start_paused = true)]
 async fn streams_that_resume_together_share_their_scans() {
     let mut cluster = six().await;
-    for number in 0..100 {
-        cluster.server(1).put(&format!("y{number}"), &"v".repeat(20_000)).await;
-    }
+    cluster.server(1).fill((0..100).map(|number| format!("y{number}")), &"v".repeat(20_000)).await;
     let last = cluster.server(1).put("z", "v").await;
     restart_all(&mut cluster).await;
     for member in [1, 4] {
@@ -437,15 +423,11 @@ async fn a_watch_from_before_the_first_election_gets_the_events_of_all_sets() {
     for id in [1, 4] {
         cluster.open(id).await;
         for (start, start_revision) in [("a", 0), ("a", 1), ("x", 0)] {
-            let mut stream = cluster.store(id).watch_stream();
-            stream.create(WatchCreate { start_revision, ..keys(start, "") });
-            assert!(next(&mut stream).await.created);
+            let stream = watching(cluster.store(id), WatchCreate { start_revision, ..keys(start, "") }).await;
             streams.push((id, start, stream));
         }
     }
-    for id in [2, 3, 5, 6] {
-        cluster.open(id).await;
-    }
+    cluster.open_all([2, 3, 5, 6]).await;
     for id in 1..=6 {
         cluster.joined(id).await;
     }
