@@ -5,7 +5,7 @@ use std::slice;
 use crate::types::auth::Caller;
 use crate::types::policy::{Class, Keys, Method, Policy};
 use crate::types::request::{Compare, CompareTarget, Range, Txn, TxnOp, TxnOpAnswer};
-use crate::types::{Command, Response, Write, classify_sized};
+use crate::types::{Command, Response, Write};
 
 /// The fixed cost of an operation, or of a key that it deletes or returns, in addition to its bytes. etcd's
 /// quota uses the same overhead.
@@ -107,7 +107,7 @@ impl<'a> Profile<'a> {
     }
 
     pub(super) fn class(&self, policy: &Policy, caller: &Caller) -> Class {
-        classify_sized(policy, self.method, self.keys(), user_of(caller), self.cost).0
+        policy.classify_sized(self.method, self.keys(), user_of(caller), self.cost).0
     }
 
     fn single(method: Method, keys: Keys<'a>, value_bytes: usize) -> Self {

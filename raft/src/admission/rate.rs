@@ -5,7 +5,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::types::limit_matches;
 use crate::types::policy::{Keys, RateLimit};
 
 /// The token buckets of the policy's rate limits.
@@ -24,7 +23,7 @@ impl Buckets {
     /// empty, takes no tokens and returns `false`.
     pub(super) fn take(&self, limits: &[RateLimit], keys: &[Keys<'_>], user: Option<&str>) -> bool {
         let matching: Vec<usize> =
-            (0..limits.len()).filter(|index| limit_matches(&limits[*index], keys, user)).collect();
+            (0..limits.len()).filter(|index| limits[*index].matches(keys, user)).collect();
         if matching.is_empty() {
             return true;
         }

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use super::router::Router;
 use crate::consensus::{Group, GroupSet};
-use crate::local::{StoreConfig, Versions, request_ms};
+use crate::local::{StoreConfig, Versions};
 use crate::replica::AppliedState;
 use crate::transport::{Lane, Links, kinds};
 use crate::types::{Error, FormatVersion, Internal, Result, codec};
@@ -169,7 +169,7 @@ impl VersionRaiser {
             return self.prepare(version).await;
         }
         let link = self.links.to(member, Lane::Control);
-        let time = Duration::from_millis(request_ms(&self.config));
+        let time = self.config.request_timeout();
         let response =
             tokio::time::timeout(time, link.call(kinds::PREPARE_VERSION, vec![codec::encode(&version)]))
                 .await;

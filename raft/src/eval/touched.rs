@@ -5,8 +5,8 @@ use bytes::Bytes;
 use engine::KeyRange;
 
 use super::range::{RowFilter, key_range};
+use crate::types::Write;
 use crate::types::request::{Txn, TxnOp};
-use crate::types::{Write, required_revision};
 
 /// The keys and leases that a request may access.
 #[derive(Debug, Default)]
@@ -55,7 +55,7 @@ impl Touched {
         for compare in &txn.compare {
             self.add(&compare.key, &compare.range_end);
             self.since = self.since.into_iter().chain(compare.since()).min();
-            self.required_revision = self.required_revision.max(required_revision(compare));
+            self.required_revision = self.required_revision.max(compare.required_revision());
         }
         for op in txn.success.iter().chain(&txn.failure) {
             match op {

@@ -20,7 +20,7 @@ use crate::types::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeAnswer, Put, PutAnswer, Txn, TxnAnswer,
     TxnOp, TxnOpAnswer,
 };
-use crate::types::{Error, Result, Write, required_revision};
+use crate::types::{Error, Result, Write};
 
 /// Keys that a transaction which writes may read and delete by ranges, and bytes of values that it may read: while it is evaluated, nothing
 /// else is.
@@ -246,7 +246,7 @@ fn choose(view: &impl View, txn: &Txn) -> Result<Path> {
 fn holds(view: &impl View, compare: &Compare) -> Result<bool> {
     if let Some(since) = compare.since() {
         // A future revision belongs to another history, such as the one before a restore.
-        return Ok(required_revision(compare) <= view.revision()
+        return Ok(compare.required_revision() <= view.revision()
             && !view.has_changed(&key_range(&compare.key, &compare.range_end), since)?);
     }
     let mut rows = Vec::new();

@@ -16,7 +16,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use super::inbox::{Queued, is_abandoned};
 use crate::eval::{Context, EngineView, Touched, attached_keys, deletes_many, evaluate};
-use crate::local::{StoreConfig, response_bytes_max};
+use crate::local::StoreConfig;
 use crate::replica::Miss;
 use crate::state::{attachments, is_single};
 use crate::types::{Command, Request, Result, Write};
@@ -207,7 +207,7 @@ fn dry_run(engine: &Engine, config: &StoreConfig, command: &Command) {
                 compacted: engine.compacted(),
                 lease_exists: &|_| true,
                 holds_up: true,
-                response_bytes_max: response_bytes_max(config),
+                response_bytes_max: config.response_bytes_max(),
             };
             if !deletes_many(&view, write, config.part_keys) {
                 drop(evaluate(&view, write, &context));

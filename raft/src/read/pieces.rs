@@ -19,7 +19,7 @@ use crate::eval::{EngineView, Row};
 use crate::remote::{Page, Remote};
 use crate::replica::DiskReads;
 use crate::types::request::{KeyValue, Range, RangeAnswer};
-use crate::types::{Boxed, Budget, Held, Result, boxed, load_bytes};
+use crate::types::{Boxed, Budget, Held, Result, boxed};
 
 /// Maximum number of keys scanned in one step: a kube-apiserver page, plus the row that shows whether there
 /// are more.
@@ -333,7 +333,7 @@ impl RangePieces {
     /// Reads ahead `keys` more keys and their values from disk, or more keys if the memory budget allows.
     fn load(&mut self, keys: usize) -> Boxed<'_, Result<()>> {
         boxed(async move {
-            let bytes = load_bytes(&self.budget);
+            let bytes = self.budget.load_bytes();
             let _reserved = self.budget.hold(bytes);
             let keys = self.keys_needed(keys.max(bytes / LOAD_BYTES_PER_KEY));
             let limits =

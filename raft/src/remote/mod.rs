@@ -39,7 +39,7 @@ pub(crate) use room::Room;
 #[cfg(test)]
 pub(crate) use shares::SharesRequest;
 
-use crate::local::{StoreConfig, request_ms, response_bytes_max};
+use crate::local::StoreConfig;
 use crate::replica::{AppliedState, DiskReads, Usage};
 use crate::transport::Links;
 use crate::types::sets::SetId;
@@ -64,7 +64,7 @@ pub(crate) struct Remote {
     /// How long a set may fail to respond before it is reported as unavailable. Shorter than the request
     /// timeout and, by default, than etcdctl's timeout.
     pub(crate) patience: Duration,
-    /// Maximum size of a response that is built in memory; see [`response_bytes_max`].
+    /// Maximum size of a response that is built in memory; see [`StoreConfig::response_bytes_max`].
     pub(crate) response_bytes_max: usize,
     pub(crate) outages: Arc<outages::Outages>,
     /// The member of each set that responded last.
@@ -95,8 +95,8 @@ impl Remote {
             links,
             member: config.member.id,
             election: Duration::from_millis(config.election_ms),
-            patience: Duration::from_millis(request_ms(config) * 3 / 5),
-            response_bytes_max: response_bytes_max(config),
+            patience: Duration::from_millis(config.request_ms() * 3 / 5),
+            response_bytes_max: config.response_bytes_max(),
             outages: Default::default(),
             holders: Arc::default(),
             leaders: Arc::default(),

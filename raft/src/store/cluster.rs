@@ -11,7 +11,6 @@ use tokio::time::Instant;
 
 use super::Store;
 use crate::cluster::{until_left, until_voting};
-use crate::local::request_ms;
 use crate::types::request::{Member, MemberChange};
 use crate::types::sets::{FIRST_SET, SetId};
 use crate::types::{Boxed, Command, Error, Internal, Response, Result, boxed};
@@ -203,7 +202,7 @@ impl Store {
     }
 
     pub(super) fn request_timeout(&self) -> Duration {
-        Duration::from_millis(request_ms(&self.parts.config))
+        self.parts.config.request_timeout()
     }
 
     fn election_timeout(&self) -> Duration {

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::admission::{Gate, Lanes};
 use crate::leader::Precompression;
 use crate::replica::{HubPort, Offload, Shards};
-use crate::types::{End, Spawner, Spawners, spawn_on};
+use crate::types::{End, Spawner, Spawners};
 
 /// Maps raft groups to the shards that run them.
 pub(super) struct GroupShards {
@@ -62,7 +62,7 @@ impl GroupShards {
         let number = self.numbers[position].get_or_init(|| {
             // It has no watchers.
             let (number, task) = self.register(Arc::default(), Some(position));
-            spawn_on(spawner, task);
+            spawner.spawn(task);
             number
         });
         Some((spawner, *number, self.lanes_at(position)))
@@ -74,7 +74,7 @@ impl GroupShards {
         let (lanes, _) = self.lanes[position].get_or_init(|| {
             let (lanes, (in_use, dropped)) = (Arc::new(Lanes::default()), oneshot::channel());
             let rounds = lanes.run(Arc::clone(self.gate.pressure()));
-            spawn_on(spawner, async move {
+            spawner.spawn(async move {
                 tokio::select! {
                     biased;
                     _ = dropped => {}

@@ -9,7 +9,6 @@ use sorted::DynSort as _;
 use super::Store;
 use crate::consensus::Group;
 use crate::eval::{EngineView, View};
-use crate::local::request_ms;
 use crate::types::request::{At, GroupStatus, OwnedRange, RangeChange, RetirementStage};
 use crate::types::{Boxed, Command, HOME, Response, Result, boxed};
 
@@ -192,8 +191,7 @@ impl Store {
                 }
             };
             // The group exists and will elect a leader, so a timeout is not reported as a failure.
-            let _ =
-                tokio::time::timeout(Duration::from_millis(request_ms(&self.parts.config)), has_leader).await;
+            let _ = tokio::time::timeout(self.parts.config.request_timeout(), has_leader).await;
             id
         })
     }
@@ -223,8 +221,7 @@ impl Store {
                 }
             };
             // The retirement is in the log, so it has not failed.
-            let _ = tokio::time::timeout(Duration::from_millis(request_ms(&self.parts.config)), has_stopped)
-                .await;
+            let _ = tokio::time::timeout(self.parts.config.request_timeout(), has_stopped).await;
             Ok(())
         })
     }

@@ -8,7 +8,7 @@ use engine::disk::Disk;
 use super::{Parts, Store};
 use crate::replica::Replacement;
 use crate::transfer::give_up;
-use crate::types::{Boxed, Command, Connection, Error, Result, boxed, run_on};
+use crate::types::{Boxed, Command, Connection, Error, Result, boxed};
 
 /// Pause before a member retries publishing itself, or checks again whether it votes.
 const JOIN_RETRY: Duration = Duration::from_millis(100);
@@ -36,8 +36,7 @@ impl Store {
             None => self.parts.peer_service.serve(connection, self.shard.number, &self.shard.lanes).await,
             Some((spawner, shard, lanes)) => {
                 let parts = Arc::clone(&self.parts);
-                run_on(spawner, async move { parts.peer_service.serve(connection, shard, &lanes).await })
-                    .await;
+                spawner.run(async move { parts.peer_service.serve(connection, shard, &lanes).await }).await;
             }
         }
     }

@@ -22,7 +22,7 @@ use crate::consensus::{
     RaftService, Starter, Startup, StoredState, start_groups, with_seed,
 };
 use crate::leader::{Inbox, Precompression, Queue};
-use crate::local::{MemberFiles, Met, StoreConfig, Versions, initial_voters, request_ms, stored_set};
+use crate::local::{MemberFiles, Met, StoreConfig, Versions};
 use crate::read::{Histories, HistorySessions, SpaceReader};
 use crate::remote::Remote;
 use crate::replica::{
@@ -162,7 +162,7 @@ impl Base {
         let mut stored = StoredState::open(opened.state.as_deref())?;
         let (config, engine) = (Arc::new(config), Arc::new(opened.engine));
         let versions = Arc::new(Versions::open(&**engine.disk(), config.dialer.build())?);
-        stored.home.own_set = stored_set(&config.identity, &**engine.disk())?;
+        stored.home.own_set = config.identity.stored_set(&**engine.disk())?;
         let met = Arc::new(Met::load(Arc::clone(engine.disk()))?);
         let files =
             MemberFiles::open(engine.disk().clone(), config.identity.clone(), versions.clone(), met.clone())?;
@@ -195,7 +195,7 @@ impl Base {
         let links = Arc::new(peers.links(&config, lifecycle.clone(), spawners.clone()));
         let base = Base {
             load: Arc::new(LoadSampler::new(config.seed)),
-            gate: Arc::new(Gate::new(applied.clone(), Duration::from_millis(request_ms(&config)))),
+            gate: Arc::new(Gate::new(applied.clone(), config.request_timeout())),
             flushes: Arc::new(Flushes::new(flushed(HOME))),
             proposals: Arc::new(Proposals::new(counters.clone())),
             leadership: Arc::default(),
@@ -328,7 +328,7 @@ impl Base {
             confirmer: confirmer.clone(),
             home_queue,
             group_queues,
-            timeout: Duration::from_millis(request_ms(&self.config)),
+            timeout: self.config.request_timeout(),
         }));
         let probe =
             ReachabilityProbe::new(self.applied.clone(), self.availability.clone(), self.links.clone());
@@ -535,7 +535,7 @@ fn restore_groups(
     let (groups, mut memberships) = (OtherGroups::default(), VecMap::new());
     let (identity, home) = (&config.identity, &stored.home);
     let is_founder =
-        |id: &GroupId| initial_voters(identity, *id).any(|voter| voter == identity.origin.member_id);
+        |id: &GroupId| identity.initial_voters(*id).any(|voter| voter == identity.origin.member_id);
     let founded = (1..identity.origin.division.groups).filter(|id| is_founder(id) && !home.has_ended(*id));
     for id in founded.chain(home.groups.keys().copied().filter(|id| home.is_local(*id))) {
         let state = stored.home.groups.get(&id).cloned().unwrap_or_default();

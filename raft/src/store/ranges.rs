@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::Store;
 use crate::types::ranges::{ActionCounts, RangePlan, RangePolicy, RangeStats};
 use crate::types::request::At;
-use crate::types::{Command, Error, Result, check_pins};
+use crate::types::{Command, Error, Result};
 
 impl Store {
     /// The range policy, as this member has applied it. Call [`Store::linearizable_barrier`] first for the
@@ -23,7 +23,7 @@ impl Store {
     pub fn check_range_policy(&self, policy: &RangePolicy) -> Result<()> {
         self.check_all_but_pins(policy)?;
         let usable = self.parts.range_manager.usable_groups();
-        check_pins(policy, |group| usable.contains(&group)).map_err(Error::InvalidPolicy)
+        policy.check_pins(|group| usable.contains(&group)).map_err(Error::InvalidPolicy)
     }
 
     /// Replaces the range policy of the cluster. Once it returns, no action that was planned under an earlier

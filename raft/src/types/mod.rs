@@ -17,9 +17,7 @@ pub mod space;
 
 pub(crate) use raft_base::types::{
     Boxed, Command, Counters, End, Frames, HOME, Internal, Lock, Reply, Request, Resource, Response, Settled,
-    Spawners, TxnId, Write, boxed, check_pins, classify_sized, codec, dictionary, divided_by, interval,
-    is_majority, is_session_change, limit_matches, load_bytes, path_of, pinned_to, required_boundaries,
-    required_revision, resource_of_key, run_on, segment_rules, spawn, spawn_on,
+    Spawners, TxnId, Write, boxed, codec, dictionary, interval, is_majority, path_of, resource_of_key, spawn,
 };
 pub use raft_base::types::{
     Budget, Build, Bump, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberDates, Monitor, Past,

@@ -2,6 +2,7 @@
 //! variable.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::identity::Identity;
 use crate::types::request::Member;
@@ -77,16 +78,21 @@ impl StoreConfig {
         let ms = self.election_ms.saturating_mul(3) / 2;
         i64::try_from(ms.div_ceil(1000)).unwrap_or(i64::MAX)
     }
-}
 
-/// The request timeout in milliseconds: 5 s plus two election timeouts, as in etcd.
-pub fn request_ms(config: &StoreConfig) -> u64 {
-    config.election_ms.saturating_mul(2).saturating_add(5000)
-}
+    /// The request timeout: 5 s plus two election timeouts, as in etcd.
+    pub fn request_timeout(&self) -> Duration {
+        Duration::from_millis(self.request_ms())
+    }
 
-/// Maximum uncompressed bytes of the rows in a response that is built in memory: as much as etcd could store under
-/// the same quota and send in one gRPC message, but at least as much as a write transaction may read.
-pub fn response_bytes_max(config: &StoreConfig) -> usize {
-    let quota = usize::try_from(config.quota_bytes).ok().filter(|quota| *quota > 0);
-    quota.unwrap_or(usize::MAX).clamp(64 << 20, 2 << 30)
+    /// The request timeout in milliseconds.
+    pub fn request_ms(&self) -> u64 {
+        self.election_ms.saturating_mul(2).saturating_add(5000)
+    }
+
+    /// Maximum uncompressed bytes of the rows in a response that is built in memory: as much as etcd could store under
+    /// the same quota and send in one gRPC message, but at least as much as a write transaction may read.
+    pub fn response_bytes_max(&self) -> usize {
+        let quota = usize::try_from(self.quota_bytes).ok().filter(|quota| *quota > 0);
+        quota.unwrap_or(usize::MAX).clamp(64 << 20, 2 << 30)
+    }
 }

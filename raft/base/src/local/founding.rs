@@ -81,41 +81,41 @@ impl Identity {
 
     /// The replica set that stores `group`, which must be one of the cluster's initial groups.
     pub(crate) fn set_of_initial_group(&self, group: GroupId) -> SetId {
-        if group == HOME { FIRST_SET } else { (group - 1) % founding_sets(self).count().max(1) as SetId }
+        if group == HOME { FIRST_SET } else { (group - 1) % self.founding_sets().count().max(1) as SetId }
     }
-}
 
-/// The founding members of each replica set. Empty if this member joined an existing cluster.
-pub fn founding_sets(identity: &Identity) -> impl Iterator<Item = (SetId, &[Member])> {
-    let members = if identity.origin.founds { &identity.origin.members[..] } else { &[] };
-    (FIRST_SET..)
-        .zip(members.chunks(identity.replication_factor.map_or(usize::MAX, |factor| factor as usize)))
-}
-
-/// The cluster's initial groups other than home, each with its replica set.
-pub fn initial_groups(identity: &Identity) -> impl Iterator<Item = (GroupId, SetId)> {
-    (1..identity.origin.division.groups).map(|group| (group, identity.set_of_initial_group(group)))
-}
-
-/// The first voters of a group that the cluster is founded with.
-pub fn initial_voters(identity: &Identity, group: GroupId) -> impl Iterator<Item = u64> {
-    let set = founding_sets(identity).nth(identity.set_of_initial_group(group) as usize);
-    set.into_iter()
-        .flat_map(|(_, members)| members)
-        .filter(|member| !member.is_learner)
-        .map(|member| member.id)
-}
-
-/// The initial key ranges of the groups other than home, each with its group.
-pub fn initial_intervals(identity: &Identity) -> Vec<(KeyRange, GroupId)> {
-    let division = &identity.origin.division;
-    if identity.replication_factor.is_none() {
-        return division.intervals().collect();
+    /// The founding members of each replica set. Empty if this member joined an existing cluster.
+    pub fn founding_sets(&self) -> impl Iterator<Item = (SetId, &[Member])> {
+        let members = if self.origin.founds { &self.origin.members[..] } else { &[] };
+        (FIRST_SET..)
+            .zip(members.chunks(self.replication_factor.map_or(usize::MAX, |factor| factor as usize)))
     }
-    let boundaries = || division.boundaries.iter().map(|start| Bytes::copy_from_slice(start.as_bytes()));
-    let starts = std::iter::once(Bytes::new()).chain(boundaries());
-    let intervals = starts.zip(boundaries().map(Some).chain([None]));
-    intervals.map(|(start, end)| KeyRange { start, end }).zip((1..division.groups).cycle()).collect()
+
+    /// The cluster's initial groups other than home, each with its replica set.
+    pub fn initial_groups(&self) -> impl Iterator<Item = (GroupId, SetId)> {
+        (1..self.origin.division.groups).map(|group| (group, self.set_of_initial_group(group)))
+    }
+
+    /// The first voters of a group that the cluster is founded with.
+    pub fn initial_voters(&self, group: GroupId) -> impl Iterator<Item = u64> {
+        let set = self.founding_sets().nth(self.set_of_initial_group(group) as usize);
+        set.into_iter()
+            .flat_map(|(_, members)| members)
+            .filter(|member| !member.is_learner)
+            .map(|member| member.id)
+    }
+
+    /// The initial key ranges of the groups other than home, each with its group.
+    pub fn initial_intervals(&self) -> Vec<(KeyRange, GroupId)> {
+        let division = &self.origin.division;
+        if self.replication_factor.is_none() {
+            return division.intervals().collect();
+        }
+        let boundaries = || division.boundaries.iter().map(|start| Bytes::copy_from_slice(start.as_bytes()));
+        let starts = std::iter::once(Bytes::new()).chain(boundaries());
+        let intervals = starts.zip(boundaries().map(Some).chain([None]));
+        intervals.map(|(start, end)| KeyRange { start, end }).zip((1..division.groups).cycle()).collect()
+    }
 }
 
 /// Explains why two cluster IDs differ, if the only cause is that their founders configured replica sets
@@ -149,9 +149,9 @@ mod tests {
     fn members_groups_and_intervals_go_to_the_sets_in_order() {
         let identity = founder(2, [6, 5, 4, 3, 2, 1]).with_replication_factor(3).unwrap();
         assert_eq!(identity.set(), 1);
-        let voters = |group| initial_voters(&identity, group).collect::<Vec<_>>();
+        let voters = |group| identity.initial_voters(group).collect::<Vec<_>>();
         assert_eq!([0, 1, 2, 3].map(voters), [[6, 5, 4], [6, 5, 4], [3, 2, 1], [6, 5, 4]]);
-        let owners: Vec<_> = initial_intervals(&identity).into_iter().map(|(_, group)| group).collect();
+        let owners: Vec<_> = identity.initial_intervals().into_iter().map(|(_, group)| group).collect();
         assert_eq!(owners, [1, 2, 3, 1]);
         assert_eq!(founder(1, 1..=3).with_replication_factor(3), Ok(founder(1, 1..=3)), "one set");
         assert_eq!(founder(1, 1..=15).with_replication_factor(3).unwrap().origin.division.groups, 6);

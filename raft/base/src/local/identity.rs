@@ -90,13 +90,13 @@ impl Origin {
         let division = Division::default();
         Origin { cluster_id, member_id: member.id, founds: true, members: vec![member], division }
     }
-}
 
-/// Mixes the checksum of the cluster's initial data into its ID. Members that start with other data, or with none,
-/// have different cluster IDs and reject each other.
-pub fn begins_with(origin: &mut Origin, checksum: u32) {
-    // A checksum of 0 would leave the ID of a cluster without data.
-    origin.cluster_id ^= u64::from(checksum.max(1));
+    /// Mixes the checksum of the cluster's initial data into its ID. Members that start with other data, or with none,
+    /// have different cluster IDs and reject each other.
+    pub fn begins_with(&mut self, checksum: u32) {
+        // A checksum of 0 would leave the ID of a cluster without data.
+        self.cluster_id ^= u64::from(checksum.max(1));
+    }
 }
 
 /// Whether two cluster IDs come from the same flags. If the IDs still differ, the clusters started with different data.
@@ -211,26 +211,26 @@ impl Identity {
         // An earlier attempt may have failed after its rename.
         disk.sync_dir().map_err(|error| Error::Storage(format!("{FILE}: {error}")))
     }
-}
 
-/// Raises this identity's format version to at least `format`, in memory only.
-pub fn require_format(identity: &mut Identity, format: FormatVersion) {
-    identity.format = identity.format.max(format);
-}
-
-/// Durably records the set that this member has joined.
-pub fn record_set(identity: &Identity, disk: &dyn Disk, set: SetId) -> Result<()> {
-    let stored = Identity::load(disk)?.unwrap_or_else(|| identity.clone());
-    if stored.set != set {
-        return Identity { set, ..stored }.update(disk);
+    /// Raises this identity's format version to at least `format`, in memory only.
+    pub fn require_format(&mut self, format: FormatVersion) {
+        self.format = self.format.max(format);
     }
-    // If an earlier attempt failed after its rename, `join` has synced the directory since.
-    Ok(())
-}
 
-/// Reads this member's replica set from the identity file, since `identity` may date from before it joined.
-pub fn stored_set(identity: &Identity, disk: &dyn Disk) -> Result<SetId> {
-    Ok(Identity::load(disk)?.map_or(identity.set, |stored| stored.set))
+    /// Durably records the set that this member has joined.
+    pub fn record_set(&self, disk: &dyn Disk, set: SetId) -> Result<()> {
+        let stored = Identity::load(disk)?.unwrap_or_else(|| self.clone());
+        if stored.set != set {
+            return Identity { set, ..stored }.update(disk);
+        }
+        // If an earlier attempt failed after its rename, `join` has synced the directory since.
+        Ok(())
+    }
+
+    /// Reads this member's replica set from the identity file, since this value may date from before it joined.
+    pub fn stored_set(&self, disk: &dyn Disk) -> Result<SetId> {
+        Ok(Identity::load(disk)?.map_or(self.set, |stored| stored.set))
+    }
 }
 
 fn is_first_set(set: &SetId) -> bool {
@@ -247,7 +247,7 @@ mod tests {
         let (disk, identity) = (MemoryDisk::new(), Identity::new(Origin::alone(1, Member::default()), 3));
         identity.store(&disk).unwrap();
         disk.set_room(0);
-        assert_eq!(record_set(&identity, &disk, 1), Err(Error::NoSpace));
+        assert_eq!(identity.record_set(&disk, 1), Err(Error::NoSpace));
         assert_eq!(identity.raise_format(&disk, FormatVersion::NEWEST), Err(Error::NoSpace));
     }
 

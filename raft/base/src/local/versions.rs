@@ -9,7 +9,6 @@ use tokio::sync::watch;
 
 use super::identity;
 use super::identity::Identity;
-use crate::local::require_format;
 use crate::types::{Build, Error, FormatVersion, Result, check_readable};
 
 /// The oldest release that this one runs beside.
@@ -123,7 +122,7 @@ impl Versions {
     /// Rewrites the identity file, with the format version that the directory is marked with.
     pub(super) fn rewrite(&self, disk: &dyn Disk, mut identity: Identity) -> Result<()> {
         let _marking = self.marking.lock();
-        require_format(&mut identity, *self.marked.lock());
+        identity.require_format(*self.marked.lock());
         identity.store(disk)
     }
 

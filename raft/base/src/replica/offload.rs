@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use crate::types::{Spawners, spawn_on};
+use crate::types::Spawners;
 
 /// A burst of fewer bytes stays on its shard: waking two threads would cost about as much as the work.
 pub const OFFLOAD_BYTES_MIN: usize = 16 * 1024;
@@ -145,7 +145,7 @@ impl Offload {
             }
         };
         match shard.checked_sub(1) {
-            Some(position) => spawn_on(self.pool.spawners.at(position), task),
+            Some(position) => self.pool.spawners.at(position).spawn(task),
             None => drop(self.pool.home.spawn(task.boxed())),
         }
         Job { shard, items, results }

@@ -122,9 +122,11 @@ pub enum AuthChange {
     },
 }
 
-/// Whether the change affects only sessions, and no permissions.
-pub fn is_session_change(change: &AuthChange) -> bool {
-    matches!(change, AuthChange::BeginSession { .. } | AuthChange::ExtendSession { .. })
+impl AuthChange {
+    /// Whether the change affects only sessions, and no permissions.
+    pub fn is_session_change(&self) -> bool {
+        matches!(self, AuthChange::BeginSession { .. } | AuthChange::ExtendSession { .. })
+    }
 }
 
 /// Whether authentication is on, and how often users and roles have changed.

@@ -76,13 +76,13 @@ impl Budget {
         let _held = self.hold(piece.len());
         Bytes::from_owner(Piece { piece, _held })
     }
-}
 
-/// Bytes of values that a list may read ahead from disk. Beyond one chunk each, all lists share half of
-/// the budget.
-pub fn load_bytes(budget: &Budget) -> usize {
-    let free = (budget.bytes / 2).saturating_sub(budget.held.load(Ordering::Relaxed));
-    (free / 8).clamp(budget.piece_bytes(), LOAD_BYTES_MAX)
+    /// Bytes of values that a list may read ahead from disk. Beyond one chunk each, all lists share half of
+    /// the budget.
+    pub fn load_bytes(&self) -> usize {
+        let free = (self.bytes / 2).saturating_sub(self.held.load(Ordering::Relaxed));
+        (free / 8).clamp(self.piece_bytes(), LOAD_BYTES_MAX)
+    }
 }
 
 /// A guard for bytes that are charged to the budget.
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn stalled_cold_lists_stay_within_the_budget() {
         let budget = Budget::new(256 << 20);
-        let held: Vec<Held> = (0..1000).map(|_| budget.hold(load_bytes(&budget))).collect();
+        let held: Vec<Held> = (0..1000).map(|_| budget.hold(budget.load_bytes())).collect();
         assert_eq!((held[0].bytes, held[999].bytes), (LOAD_BYTES_MAX, PIECE_BYTES));
         assert!(budget.held.load(Ordering::Relaxed) < budget.bytes);
     }

@@ -50,10 +50,11 @@ impl Dialer {
     pub fn nobody() -> Self {
         Dialer::new(|_| Box::pin(async { Err(io::ErrorKind::NetworkUnreachable.into()) }))
     }
-}
 
-pub fn dial(dialer: &Dialer, urls: Vec<String>) -> Dialing {
-    (dialer.dial)(urls)
+    /// Connects to the member with these peer URLs.
+    pub fn dial(&self, urls: Vec<String>) -> Dialing {
+        (self.dial)(urls)
+    }
 }
 
 impl fmt::Debug for Dialer {

@@ -43,30 +43,22 @@ mod standby;
 mod superseded;
 mod version;
 
-pub use auth::is_session_change;
 pub use boxed::{Boxed, boxed};
-pub use budget::load_bytes;
 pub use budget::{Budget, Held};
 pub use bump::{Bump, Past};
 pub use command::{Command, Internal, Request, Response, Write};
 pub use counters::Counters;
-pub use dialer::dial;
 pub use dialer::{Connection, Dialer, Dialing};
 pub use error::{Error, Result};
 pub use frames::Frames;
-pub use kubernetes::Resource;
-pub use kubernetes::resource_of_key;
+pub use kubernetes::{Resource, resource_of_key};
 pub use lock::{Lock, TxnId};
 pub use monitor::{MemberDates, Monitor};
-pub use policy::{classify_sized, limit_matches};
-pub use range_rules::{check_pins, divided_by, path_of, pinned_to, required_boundaries, segment_rules};
+pub use range_rules::path_of;
 pub use reply::{Reply, Settled};
-pub use request::required_revision;
-pub use spawner::{End, Spawners, run_on, spawn, spawn_on};
-pub use spawner::{Spawner, Task};
+pub use spawner::{End, Spawner, Spawners, Task, spawn};
 pub use standby::is_standby;
-pub use version::check_readable;
-pub use version::{Build, FormatVersion};
+pub use version::{Build, FormatVersion, check_readable};
 
 /// The group whose log defines the order of revisions.
 pub const HOME: engine::log::GroupId = 0;

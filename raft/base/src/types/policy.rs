@@ -143,6 +143,18 @@ pub struct RateLimit {
     pub burst: Option<u32>,
 }
 
+impl RateLimit {
+    /// Whether a request counts toward this limit. A range that reaches beyond the limit's prefix does not, or the
+    /// tenant of that prefix could use up the rate of requests that cover all tenants.
+    pub fn matches(&self, keys: &[Keys<'_>], user: Option<&str>) -> bool {
+        self.user.as_deref().is_none_or(|name| Some(name) == user)
+            && self
+                .prefix
+                .as_ref()
+                .is_none_or(|prefix| keys.iter().any(|keys| lies_within(*keys, prefix.as_bytes())))
+    }
+}
+
 /// Limits on the live keys with a prefix. A soft limit is logged and shown; a hard one rejects writes that
 /// would grow beyond it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -259,20 +271,20 @@ impl Policy {
     /// The class of a small request, and the index of the rule that gives it.
     #[must_use]
     pub fn classify(&self, method: Method, keys: &[Keys<'_>], user: Option<&str>) -> (Class, Option<usize>) {
-        classify_sized(self, method, keys, user, 0)
+        self.classify_sized(method, keys, user, 0)
     }
-}
 
-/// As [`Policy::classify`], for a request that costs `bytes`.
-pub fn classify_sized(
-    policy: &Policy,
-    method: Method,
-    keys: &[Keys<'_>],
-    user: Option<&str>,
-    bytes: u64,
-) -> (Class, Option<usize>) {
-    let index = policy.rules.iter().position(|rule| rule.matches(method, keys, user, bytes));
-    (index.map_or(Class::Default, |index| policy.rules[index].class), index)
+    /// As [`Policy::classify`], for a request that costs `bytes`.
+    pub fn classify_sized(
+        &self,
+        method: Method,
+        keys: &[Keys<'_>],
+        user: Option<&str>,
+        bytes: u64,
+    ) -> (Class, Option<usize>) {
+        let index = self.rules.iter().position(|rule| rule.matches(method, keys, user, bytes));
+        (index.map_or(Class::Default, |index| self.rules[index].class), index)
+    }
 }
 
 impl Rule {
@@ -302,16 +314,6 @@ impl Kubernetes {
             }
         }
     }
-}
-
-/// Whether a request counts toward `limit`. A range that reaches beyond the limit's prefix does not, or the
-/// tenant of that prefix could use up the rate of requests that cover all tenants.
-pub fn limit_matches(limit: &RateLimit, keys: &[Keys<'_>], user: Option<&str>) -> bool {
-    limit.user.as_deref().is_none_or(|name| Some(name) == user)
-        && limit
-            .prefix
-            .as_ref()
-            .is_none_or(|prefix| keys.iter().any(|keys| lies_within(*keys, prefix.as_bytes())))
 }
 
 impl QuotaUsage {
@@ -399,7 +401,7 @@ mod tests {
             (&[one, other], 0, "several keys"),
             (&[(one.0, other.0)], 0, "a range"),
         ] {
-            assert_eq!(classify_sized(&current, Method::Write, keys, None, bytes).0, Class::Default, "{why}");
+            assert_eq!(current.classify_sized(Method::Write, keys, None, bytes).0, Class::Default, "{why}");
         }
     }
 
@@ -418,7 +420,7 @@ mod tests {
         ] {
             let keys: Vec<Keys<'_>> =
                 keys.iter().map(|(key, end)| (key.as_bytes(), end.as_bytes())).collect();
-            assert_eq!(limit_matches(&limit, &keys, None), want, "{why}");
+            assert_eq!(limit.matches(&keys, None), want, "{why}");
         }
     }
 }

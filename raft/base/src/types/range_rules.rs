@@ -75,7 +75,7 @@ impl RangePolicy {
             }
         }
         let prefixes = self.separate_prefixes().chain(self.undivided_prefixes());
-        let longest = prefixes.chain(segment_rules(self).map(|(_, prefix)| prefix)).map(str::len).max();
+        let longest = prefixes.chain(self.segment_rules().map(|(_, prefix)| prefix)).map(str::len).max();
         if let Some(bytes) = longest.filter(|bytes| *bytes > PREFIX_BYTES_MAX) {
             return Err(format!("a prefix has {bytes} bytes; the limit is {PREFIX_BYTES_MAX}"));
         }
@@ -94,11 +94,11 @@ impl RangePolicy {
             ))
         };
         for prefix in self.separate_prefixes() {
-            if let Some(whole) = divided_by(self, prefix.as_bytes()) {
+            if let Some(whole) = self.divided_by(prefix.as_bytes()) {
                 return contradiction(prefix, whole);
             }
         }
-        for (count, prefix) in segment_rules(self) {
+        for (count, prefix) in self.segment_rules() {
             let quoted = Quoted(prefix.as_bytes());
             if !(1..=SEGMENTS_MAX).contains(&count) {
                 return Err(format!(
@@ -116,57 +116,58 @@ impl RangePolicy {
         }
         Ok(())
     }
-}
 
-/// Count and prefix of each `segments` rule.
-pub fn segment_rules(policy: &RangePolicy) -> impl Iterator<Item = (u32, &str)> {
-    policy.boundaries.iter().filter_map(|rule| match rule {
-        BoundaryRule::Segments { prefix, count } => Some((*count, prefix.as_str())),
-        _ => None,
-    })
-}
+    /// Count and prefix of each `segments` rule.
+    pub fn segment_rules(&self) -> impl Iterator<Item = (u32, &str)> {
+        self.boundaries.iter().filter_map(|rule| match rule {
+            BoundaryRule::Segments { prefix, count } => Some((*count, prefix.as_str())),
+            _ => None,
+        })
+    }
 
-/// The group that `keys` are pinned to, by the longest pinned prefix that covers the whole range.
-pub fn pinned_to(policy: &RangePolicy, keys: &KeyRange) -> Option<u32> {
-    let covers = |prefix: &str| {
-        keys.start.starts_with(prefix.as_bytes())
-            && KeyRange::prefix(prefix).end.is_none_or(|end| keys.end.as_ref().is_some_and(|own| *own <= end))
-    };
-    policy
-        .pins
-        .iter()
-        .filter(|pin| covers(&pin.prefix))
-        .max_by_key(|pin| pin.prefix.len())
-        .map(|pin| pin.group)
-}
+    /// The group that `keys` are pinned to, by the longest pinned prefix that covers the whole range.
+    pub fn pinned_to(&self, keys: &KeyRange) -> Option<u32> {
+        let covers = |prefix: &str| {
+            keys.start.starts_with(prefix.as_bytes())
+                && KeyRange::prefix(prefix)
+                    .end
+                    .is_none_or(|end| keys.end.as_ref().is_some_and(|own| *own <= end))
+        };
+        self.pins
+            .iter()
+            .filter(|pin| covers(&pin.prefix))
+            .max_by_key(|pin| pin.prefix.len())
+            .map(|pin| pin.group)
+    }
 
-/// The shortest `never_inside` prefix that a boundary at `key` would divide.
-pub fn divided_by<'a>(policy: &'a RangePolicy, key: &[u8]) -> Option<&'a str> {
-    let divided = |prefix: &&str| key.len() > prefix.len() && key.starts_with(prefix.as_bytes());
-    policy.undivided_prefixes().filter(divided).min_by_key(|prefix| prefix.len())
-}
+    /// The shortest `never_inside` prefix that a boundary at `key` would divide.
+    pub fn divided_by<'a>(&'a self, key: &[u8]) -> Option<&'a str> {
+        let divided = |prefix: &&str| key.len() > prefix.len() && key.starts_with(prefix.as_bytes());
+        self.undivided_prefixes().filter(divided).min_by_key(|prefix| prefix.len())
+    }
 
-/// The range boundaries that `at` rules and pins require, each with the prefix that requires it.
-pub fn required_boundaries(policy: &RangePolicy) -> VecMap<Bytes, &str> {
-    let ends = policy.separate_prefixes().flat_map(|prefix| {
-        let KeyRange { start, end } = KeyRange::prefix(prefix);
-        end.into_iter().chain([start]).map(move |key| (key, prefix))
-    });
-    ends.filter(|(key, _)| !key.is_empty()).collect()
-}
+    /// The range boundaries that `at` rules and pins require, each with the prefix that requires it.
+    pub fn required_boundaries(&self) -> VecMap<Bytes, &str> {
+        let ends = self.separate_prefixes().flat_map(|prefix| {
+            let KeyRange { start, end } = KeyRange::prefix(prefix);
+            end.into_iter().chain([start]).map(move |key| (key, prefix))
+        });
+        ends.filter(|(key, _)| !key.is_empty()).collect()
+    }
 
-/// Checks that every pin names a usable group.
-///
-/// # Errors
-/// The first pin to a group that cannot be given ranges.
-pub fn check_pins(policy: &RangePolicy, is_usable: impl Fn(u32) -> bool) -> Result<(), String> {
-    policy.pins.iter().find(|pin| !is_usable(pin.group)).map_or(Ok(()), |pin| {
-        Err(format!(
-            "prefix {} is pinned to group {}, which does not exist or is being retired; see `keelson groups` and `keelson ranges plan`",
-            Quoted(pin.prefix.as_bytes()),
-            pin.group
-        ))
-    })
+    /// Checks that every pin names a usable group.
+    ///
+    /// # Errors
+    /// The first pin to a group that cannot be given ranges.
+    pub fn check_pins(&self, is_usable: impl Fn(u32) -> bool) -> Result<(), String> {
+        self.pins.iter().find(|pin| !is_usable(pin.group)).map_or(Ok(()), |pin| {
+            Err(format!(
+                "prefix {} is pinned to group {}, which does not exist or is being retired; see `keelson groups` and `keelson ranges plan`",
+                Quoted(pin.prefix.as_bytes()),
+                pin.group
+            ))
+        })
+    }
 }
 
 /// The first `count` segments of a key, with the slash that ends the last; `None` if it has fewer. A leading

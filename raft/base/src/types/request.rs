@@ -171,11 +171,11 @@ impl Compare {
             _ => None,
         }
     }
-}
 
-/// The revision that the store must have reached for this condition to hold; 0 if there is none.
-pub fn required_revision(compare: &Compare) -> i64 {
-    compare.since().filter(|since| *since != Compare::SINCE_MAX).unwrap_or(0)
+    /// The revision that the store must have reached for this condition to hold; 0 if there is none.
+    pub fn required_revision(&self) -> i64 {
+        self.since().filter(|since| *since != Compare::SINCE_MAX).unwrap_or(0)
+    }
 }
 
 /// One operation of a transaction.

@@ -51,23 +51,24 @@ impl Spawner {
     pub fn new(spawn: impl Fn(Task) + Send + Sync + 'static) -> Self {
         Spawner(Arc::new(spawn))
     }
-}
 
-pub fn spawn_on(spawner: &Spawner, task: impl Future<Output = ()> + Send + 'static) {
-    (spawner.0)(Box::pin(task));
-}
+    /// Starts `task` on the shard.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        (self.0)(Box::pin(task));
+    }
 
-/// Runs `task` on the shard, and waits until it or the shard has ended. Dropping the wait ends the task.
-pub async fn run_on(spawner: &Spawner, task: impl Future<Output = ()> + Send + 'static) {
-    let (mut running, ended) = oneshot::channel::<()>();
-    spawn_on(spawner, async move {
-        tokio::select! {
-            biased;
-            () = task => {}
-            () = running.closed() => {}
-        }
-    });
-    let _ = ended.await;
+    /// Runs `task` on the shard, and waits until it or the shard has ended. Dropping the wait ends the task.
+    pub async fn run(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let (mut running, ended) = oneshot::channel::<()>();
+        self.spawn(async move {
+            tokio::select! {
+                biased;
+                () = task => {}
+                () = running.closed() => {}
+            }
+        });
+        let _ = ended.await;
+    }
 }
 
 impl fmt::Debug for Spawner {
@@ -127,7 +128,7 @@ impl Spawners {
     /// Starts a task on a group's shard. To be called on the home shard.
     pub fn spawn(&self, group: GroupId, task: impl Future<Output = ()> + Send + 'static) {
         match self.of(group) {
-            Some(spawner) => spawn_on(spawner, task),
+            Some(spawner) => spawner.spawn(task),
             None => spawn(task),
         }
     }

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 
 use super::clock::{CLOCK, RaftInstant};
 use super::watch::NarrowWatch;
-use crate::types::{Spawner, spawn_on};
+use crate::types::Spawner;
 
 tokio::task_local! {
     static SHARD: Spawner;
@@ -95,7 +95,7 @@ impl AsyncRuntime for ShardRuntime {
         let (sender, output) = oneshot::channel();
         let task = AssertUnwindSafe(SHARD.scope(shard.clone(), task)).catch_unwind();
         // The panic hook has reported a panic. The handle may have been dropped.
-        spawn_on(&shard, task.map(|result| drop(sender.send(result.map_err(|_| JoinError::Panicked)))));
+        shard.spawn(task.map(|result| drop(sender.send(result.map_err(|_| JoinError::Panicked)))));
         JoinHandle::Shard(output)
     }
 

@@ -9,7 +9,7 @@ use super::frame::{Incoming, Outgoing};
 use super::hello::{NO_MEMBER, descent_of};
 use super::link::write;
 use super::port::{CONNECT_TIMEOUT, HELLO};
-use crate::types::{Boxed, boxed, dial};
+use crate::types::{Boxed, boxed};
 
 impl Links {
     /// The ID of the cluster at `urls`, if that is another cluster with a predecessor in common with this one.
@@ -17,7 +17,7 @@ impl Links {
     pub fn rival_at(&self, urls: Vec<String>) -> Boxed<'_, Option<u64>> {
         boxed(async move {
             let inquiry = async {
-                let (mut connection, mut hello) = (dial(&self.dialer, urls).await?, Outgoing::default());
+                let (mut connection, mut hello) = (self.dialer.dial(urls).await?, Outgoing::default());
                 hello.push(0, HELLO, &[self.us.hello(NO_MEMBER).into()]);
                 write(&mut connection, &mut hello).await?;
                 let response = Incoming::of_stranger(&mut connection).next().await?;

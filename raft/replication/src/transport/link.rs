@@ -38,7 +38,7 @@ use super::hello::{Us, election_timeout_of};
 use super::port::{ALIVE, CANCEL, CONNECT_TIMEOUT, HELLO};
 use super::traffic::Counts;
 use super::{Lane, kinds};
-use crate::types::{Connection, Dialer, HOME, WRITES, codec, dial};
+use crate::types::{Connection, Dialer, HOME, WRITES, codec};
 
 /// Maximum bytes of requests that wait to be written.
 pub(super) const QUEUED_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -366,7 +366,7 @@ impl Keeper {
     /// Dials and exchanges hellos.
     async fn connect(&self) -> io::Result<Greeted> {
         let connecting = async {
-            let mut connection = dial(&self.dialer, (self.urls)(self.to)).await?;
+            let mut connection = self.dialer.dial((self.urls)(self.to)).await?;
             let (mut hello, sent_at) = (Outgoing::default(), Instant::now());
             hello.push(0, HELLO, &[self.us.hello_for(self.to, self.group).into()]);
             write(&mut connection, &mut hello).await?;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::Lane;
 use super::hello::Us;
 use super::link::{Keeper, Link};
-use crate::types::{Dialer, End, HOME, Spawners, TRANSFERS, WRITES, spawn_on};
+use crate::types::{Dialer, End, HOME, Spawners, TRANSFERS, WRITES};
 
 /// The links to all other members. The connections close once this struct and every `Link` that it returned
 /// are dropped.
@@ -101,7 +101,7 @@ impl Links {
             _ => self.spawners.place_connection(group, End::Dialing),
         };
         match position {
-            Some(position) => spawn_on(self.spawners.at(position), kept),
+            Some(position) => self.spawners.at(position).spawn(kept),
             None => drop(self.runtime.spawn(kept.boxed())),
         }
         made.insert((member, lane, group), link.clone());

@@ -27,7 +27,7 @@ use crate::remote::Remote;
 use crate::state::{Placement, Ranges, meet};
 use crate::types::ranges::{RangePolicy, RangeStats};
 use crate::types::sets::FIRST_SET;
-use crate::types::{HOME, Result, pinned_to};
+use crate::types::{HOME, Result};
 
 /// The measurements and ages of the ranges, as input for the planner.
 #[derive(Default)]
@@ -206,7 +206,7 @@ impl Survey {
             writes_per_second: (load.writes + LOAD_UNIT / 2) / LOAD_UNIT,
             write_bytes_per_second: load.bytes_per_second,
             is_automatic,
-            pinned_to: pinned_to(policy, keys),
+            pinned_to: policy.pinned_to(keys),
         };
         let view = RangeView {
             keys: keys.clone(),

@@ -16,7 +16,7 @@ use crate::leader::set_without_quorum;
 use crate::types::auth::{Access, Caller};
 use crate::types::request::MemberChange;
 use crate::types::sets::{FIRST_SET, SetCommand, SetId};
-use crate::types::{Boxed, Command, Error, Result, boxed, is_session_change};
+use crate::types::{Boxed, Command, Error, Result, boxed};
 
 impl Router {
     /// Runs the checks of `command` that involve other replica sets: their availability, and permissions on
@@ -29,7 +29,7 @@ impl Router {
             let leases = match command.without_caller() {
                 // An auth change pauses all writes until every group has locked, so it is not attempted while a
                 // group is unavailable.
-                Command::Auth(change) if !is_session_change(change) => {
+                Command::Auth(change) if !change.is_session_change() => {
                     let owners = self.io.applied.placement().ranges.owners().collect();
                     return self.check_leaders(owners).await;
                 }

@@ -16,7 +16,6 @@ use crate::eval::{
 };
 use crate::leader::admission::{Demand, Fill};
 use crate::leader::cold::ColdRead;
-use crate::local::response_bytes_max;
 use crate::replica::{Miss, ReadKind};
 use crate::state::{BEFORE, is_single};
 use crate::types::auth::Caller;
@@ -116,7 +115,7 @@ impl GroupEvaluator {
             compacted: self.visible.compacted,
             lease_exists: &|_| true,
             holds_up: true,
-            response_bytes_max: response_bytes_max(&self.io.config),
+            response_bytes_max: self.io.config.response_bytes_max(),
         };
         (!deletes_many(&view, write, self.io.config.part_keys)).then(|| evaluate(&view, write, &context))
     }

@@ -10,11 +10,10 @@ use super::HomeEvaluator;
 use super::batch::Building;
 use super::machines::{Ended, Release};
 use crate::eval::{EngineView, Layered, is_refuted};
-use crate::local::request_ms;
 use crate::types::auth::Caller;
 use crate::types::request::RangeChange;
 use crate::types::sets::FIRST_SET;
-use crate::types::{Command, Error, Reply, Result, Settled, Write, is_session_change};
+use crate::types::{Command, Error, Reply, Result, Settled, Write};
 
 impl HomeEvaluator {
     /// The keys that a command other than a write must lock; `None` if it concerns no other group.
@@ -26,7 +25,7 @@ impl HomeEvaluator {
             Command::LeaseRevoke(id) if self.lessor.exists(*id) => self.keys_of_revocation(*id),
             // A change that is rejected, or has no effect, needs no lock.
             Command::Auth(change)
-                if !is_session_change(change) && self.auth.clone().apply(change) == Ok(true) =>
+                if !change.is_session_change() && self.auth.clone().apply(change) == Ok(true) =>
             {
                 Ok(Some(vec![KeyRange::all()]))
             }
@@ -66,7 +65,7 @@ impl HomeEvaluator {
         let time = if self.layout.sets.is_divided() {
             self.io.remote.patience
         } else {
-            Duration::from_millis(request_ms(&self.io.config))
+            self.io.config.request_timeout()
         };
         let deadline = Instant::now() + time;
         self.across.submit(caller, command, keys, reply, deadline);
@@ -75,7 +74,7 @@ impl HomeEvaluator {
     /// Rejects the waiting writes that have less than a fifth of the request timeout left to take their
     /// locks.
     pub(super) fn shed_waiting(&mut self, now: Instant) {
-        let replies = self.across.shed(now + Duration::from_millis(request_ms(&self.io.config) / 5));
+        let replies = self.across.shed(now + Duration::from_millis(self.io.config.request_ms() / 5));
         if !replies.is_empty() {
             let reject = |reply| (reply, Settled::failed(Error::TooManyRequests));
             self.io.shards.respond(replies.into_iter().map(reject).collect());

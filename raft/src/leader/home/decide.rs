@@ -15,7 +15,6 @@ use super::turn::as_received;
 use crate::eval::Fetched;
 use crate::leader::cold::ColdRead;
 use crate::leader::terms::BATCH_BYTES;
-use crate::local::response_bytes_max;
 use crate::replica::ReadKind;
 use crate::types::request::RangeChange;
 use crate::types::{Command, Counters, Error, Frames, Response, Result};
@@ -159,7 +158,7 @@ impl HomeEvaluator {
                 // Batches in flight may change the same keys.
                 self.propose_and_drain(batch).await?;
                 self.large =
-                    Some(LargeDeletion::new(keys, reply, Some(number), response_bytes_max(&self.io.config)));
+                    Some(LargeDeletion::new(keys, reply, Some(number), self.io.config.response_bytes_max()));
                 self.across.defer(number);
                 return Ok(());
             }

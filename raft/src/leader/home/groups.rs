@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use engine::log::GroupId;
 
 use super::HomeEvaluator;
-use crate::local::initial_intervals;
 use crate::state::{Note, Place, Placed, SetNote};
 use crate::types::request::RangeChange;
 use crate::types::sets::{FIRST_SET, SetId};
@@ -21,7 +20,7 @@ impl HomeEvaluator {
             self.layout.groups.insert(group, Place::default());
             notes.push(Note::Born(group));
         }
-        let intervals = initial_intervals(&self.io.config.identity);
+        let intervals = self.io.config.identity.initial_intervals();
         notes.extend(intervals.into_iter().map(|(keys, group)| self.layout.assign(keys, group)));
         Response::Done
     }

@@ -10,7 +10,7 @@ use engine::KeyRange;
 use super::HomeEvaluator;
 use crate::state::{Note, Placed};
 use crate::types::ranges::{RangeAction, RangePolicy, Step};
-use crate::types::{Error, Result, check_pins};
+use crate::types::{Error, Result};
 
 impl HomeEvaluator {
     pub(super) fn set_range_policy(&mut self, json: &str, notes: &mut Vec<Note>) -> Result<()> {
@@ -18,7 +18,7 @@ impl HomeEvaluator {
             serde_json::from_str(json).map_err(|error| Error::InvalidPolicy(error.to_string()))?;
         policy
             .check()
-            .and_then(|()| check_pins(&policy, |group| self.layout.check_target(group).is_ok()))
+            .and_then(|()| policy.check_pins(|group| self.layout.check_target(group).is_ok()))
             .map_err(Error::InvalidPolicy)?;
         tracing::info!(
             paused = policy.paused,

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::HomeEvaluator;
-use crate::local::{founding_sets, initial_groups};
 use crate::state::{Note, SetNote};
 use crate::types::request::MemberChange;
 use crate::types::sets::SetCommand;
@@ -14,7 +13,7 @@ impl HomeEvaluator {
     /// their groups.
     pub(super) fn create_initial_sets(&mut self, notes: &mut Vec<Note>) -> Response {
         let config = Arc::clone(&self.io.config);
-        let founding = SetNote::founding(founding_sets(&config.identity), initial_groups(&config.identity));
+        let founding = SetNote::founding(config.identity.founding_sets(), config.identity.initial_groups());
         notes.extend(founding.into_iter().map(|note| self.change_sets(note)));
         Response::Done
     }

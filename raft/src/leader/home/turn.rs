@@ -11,7 +11,6 @@ use crate::leader::admission::Fill;
 use crate::leader::cold::ColdRead;
 use crate::leader::inbox::{Queued, expected_stored_bytes};
 use crate::leader::terms::BATCH_BYTES;
-use crate::local::response_bytes_max;
 use crate::state::Note;
 use crate::types::auth::Caller;
 use crate::types::{Command, Counters, Error, Frames, Internal, Reply, Request, Response, Result};
@@ -122,7 +121,7 @@ impl HomeEvaluator {
                     // Batches in flight may change the same keys.
                     self.propose_and_drain(batch).await?;
                     self.large =
-                        Some(LargeDeletion::new(keys, reply, None, response_bytes_max(&self.io.config)));
+                        Some(LargeDeletion::new(keys, reply, None, self.io.config.response_bytes_max()));
                 }
                 return Ok(());
             }

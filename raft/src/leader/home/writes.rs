@@ -7,7 +7,6 @@ use super::HomeEvaluator;
 use super::batch::Building;
 use crate::eval::Overlay;
 use crate::eval::{Changed, Context, EngineView, Layered, Outcome, evaluate};
-use crate::local::response_bytes_max;
 use crate::types::auth::Caller;
 use crate::types::sets::FIRST_SET;
 use crate::types::{Frames, Response, Result, Write};
@@ -20,7 +19,7 @@ impl HomeEvaluator {
             compacted: self.compacted,
             lease_exists: &lease_exists,
             holds_up: true,
-            response_bytes_max: response_bytes_max(&self.io.config),
+            response_bytes_max: self.io.config.response_bytes_max(),
         };
         if let Some(fetched) = self.fetches.view() {
             // The view has been patched with the writes in flight.

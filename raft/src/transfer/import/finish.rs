@@ -9,8 +9,8 @@
 use crc32fast::hash;
 
 use super::Import;
+use crate::local::has_same_flags;
 use crate::local::identity::Origin;
-use crate::local::{begins_with, has_same_flags, require_format};
 use crate::state::{HomeState, Note, Policies, Predecessor, Source};
 use crate::types::request::Alarm;
 use crate::types::{Bump, Error, FormatVersion, Past, Result};
@@ -120,7 +120,7 @@ impl Import {
     /// Raises the store's cluster version, and the format of its directory, to at least `version`.
     fn require_version(&mut self, version: FormatVersion) {
         self.stored.home.cluster_version = self.stored.home.cluster_version.max(version);
-        require_format(&mut self.identity, version);
+        self.identity.require_format(version);
     }
 
     /// Raises the revision above `past`, or leaves that to the first leader.
@@ -164,7 +164,7 @@ pub(super) fn derive_cluster_id(origin: &mut Origin, source: &Source, checksum: 
         // Members with different flags must still reject each other.
         origin.cluster_id = source.cluster_id >> 32 << 32 | u64::from(hash(&origin.cluster_id.to_le_bytes()));
     }
-    begins_with(origin, checksum);
+    origin.begins_with(checksum);
 }
 
 /// `revision` plus `bump`.

@@ -9,7 +9,6 @@
 
 use super::{Import, ImportedChange, TERM};
 use crate::local::identity::Identity;
-use crate::local::{founding_sets, initial_groups, initial_intervals, initial_voters};
 use crate::state::{HomeState, SetNote};
 use crate::types::sets::FIRST_SET;
 use crate::types::{Error, HOME, Result};
@@ -18,10 +17,10 @@ use crate::types::{Error, HOME, Result};
 /// first leader creates the groups.
 pub(super) fn found(home: &mut HomeState, identity: &Identity) {
     home.own_set = identity.set();
-    for note in SetNote::founding(founding_sets(identity), initial_groups(identity)) {
+    for note in SetNote::founding(identity.founding_sets(), identity.initial_groups()) {
         home.sets.apply(&note, home.revision);
     }
-    for (keys, group) in initial_intervals(identity) {
+    for (keys, group) in identity.initial_intervals() {
         home.ranges.assign(&keys, group);
     }
 }
@@ -29,7 +28,7 @@ pub(super) fn found(home: &mut HomeState, identity: &Identity) {
 /// The first voters of the home group.
 pub(super) fn home_voters(identity: &Identity) -> Vec<u64> {
     match identity.replication_factor() {
-        Some(_) => initial_voters(identity, HOME).collect(),
+        Some(_) => identity.initial_voters(HOME).collect(),
         None => identity
             .origin
             .members

@@ -12,7 +12,6 @@ use engine::{Engine, Options};
 use super::Import;
 use crate::consensus::StoredState;
 use crate::local::identity::Identity;
-use crate::local::require_format;
 use crate::state::HomeState;
 use crate::transfer::loader::without_preallocation;
 use crate::types::Result;
@@ -26,7 +25,7 @@ impl Import {
         home: HomeState,
         dictionaries: impl Iterator<Item = Arc<Dictionary>>,
     ) -> Result<Import> {
-        require_format(&mut identity, home.cluster_version);
+        identity.require_format(home.cluster_version);
         let engine = Engine::open(Arc::clone(&disk), without_preallocation(options))?.engine;
         dictionaries.for_each(|dictionary| engine.add_dictionary(dictionary));
         Ok(Import::on(disk, engine, identity, StoredState { home, ..StoredState::default() }))

@@ -23,7 +23,7 @@ use super::sources::{Local, Sources};
 use super::tail::{NewStore, groups_of, vote_of};
 use super::{Attempt, Failure, PAUSE, POLL_INTERVAL, Want, ends, failed, files, kept, target};
 use crate::local::identity::Identity;
-use crate::local::{COPY_SUFFIX, DIVERGED_SUFFIX, Lineage, Versions, record_set, stored_set};
+use crate::local::{COPY_SUFFIX, DIVERGED_SUFFIX, Lineage, Versions};
 use crate::replica::Replacement;
 use crate::state::HomeState;
 use crate::types::request::Member;
@@ -289,7 +289,7 @@ impl Rebuild {
         let (home, disk) = (&base.stored.home, &*self.disk);
         let versions = &self.port.links.us.versions;
         versions.advance(disk, &self.identity, home.cluster_version).map_err(Failure::Here)?;
-        record_set(&self.identity, disk, home.own_set).map_err(Failure::Here)?;
+        self.identity.record_set(disk, home.own_set).map_err(Failure::Here)?;
         if self.has_image {
             self.remove_image().map_err(Failure::Here)?;
         }
@@ -305,7 +305,7 @@ impl Rebuild {
 
     /// Completes and verifies the new store, and commits to the swap.
     async fn finish(&mut self, sources: &Sources<'_>, old: &OldStore) -> Attempt<()> {
-        let set = stored_set(&self.identity, &*self.disk).map_err(Failure::Here)?;
+        let set = self.identity.stored_set(&*self.disk).map_err(Failure::Here)?;
         let new = NewStore::open(&self.disk, &self.options(), set)?;
         if self.has_image && new.home.index == 0 {
             return Err(Failure::There(Error::NoLeader));

@@ -27,7 +27,7 @@ use crate::consensus::network::Network;
 use crate::consensus::notices::Awaited;
 use crate::consensus::reversions::Reversions;
 use crate::consensus::runtime::{ShardRuntime, on_shard};
-use crate::local::{StoreConfig, initial_voters};
+use crate::local::StoreConfig;
 use crate::replica::{AppliedState, Flushes, Lifecycle, OtherGroups, unless_retired};
 use crate::transport::Links;
 use crate::types::{Counters, Result, Spawners};
@@ -127,7 +127,7 @@ impl Starter {
     fn founders(&self, group: GroupId) -> BTreeSet<u64> {
         let identity = &self.config.identity;
         if identity.origin.founds && group < identity.origin.division.groups {
-            return initial_voters(identity, group).collect();
+            return identity.initial_voters(group).collect();
         }
         self.applied.group(group).map(|group| group.founders).unwrap_or_default()
     }

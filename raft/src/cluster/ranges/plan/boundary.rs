@@ -6,8 +6,8 @@ use engine::KeyRange;
 use sorted::VecSet;
 
 use super::Point;
+use crate::types::path_of;
 use crate::types::ranges::RangePolicy;
-use crate::types::{divided_by, path_of, segment_rules};
 
 /// A function that returns a split key above its first argument and not above its second, if the boundary
 /// rule allows one.
@@ -39,7 +39,7 @@ pub(in crate::cluster::ranges) fn split_key(
         });
         candidates.max_by_key(|(lighter, _)| *lighter).map(|(_, key)| key)
     };
-    let counts: VecSet<u32> = segment_rules(policy).map(|(count, _)| count).collect();
+    let counts: VecSet<u32> = policy.segment_rules().map(|(count, _)| count).collect();
     let by_rule =
         counts.into_iter().find_map(|count| best(&|low, high| between_paths(policy, count, low, high)));
     by_rule.or_else(|| policy.split_anywhere.then(|| best(&|low, high| Some(shortest_between(low, high))))?)
@@ -50,7 +50,7 @@ pub(in crate::cluster::ranges) fn split_key(
 fn between_paths(policy: &RangePolicy, count: u32, low: &[u8], high: &[u8]) -> Option<Bytes> {
     let path_without = |key: &[u8], other: &[u8]| {
         let path = path_of(key, count).filter(|path| !other.starts_with(path))?;
-        let mut rules = segment_rules(policy);
+        let mut rules = policy.segment_rules();
         rules
             .any(|(of, prefix)| of == count && key.starts_with(prefix.as_bytes()))
             .then(|| KeyRange::prefix(path))
@@ -67,7 +67,7 @@ fn shortest_between(low: &[u8], high: &[u8]) -> Bytes {
 /// Returns `key`, unless it is inside a `never_inside` prefix. In that case returns the start or the end of
 /// that prefix, whichever separates `low` from `high`, or `None` if neither does.
 fn outside_undivided(policy: &RangePolicy, key: Bytes, low: &Bytes, high: &Bytes) -> Option<Bytes> {
-    let Some(prefix) = divided_by(policy, &key) else { return Some(key) };
+    let Some(prefix) = policy.divided_by(&key) else { return Some(key) };
     let KeyRange { start, end } = KeyRange::prefix(prefix);
     std::iter::once(start).chain(end).find(|key| low < key && key <= high)
 }

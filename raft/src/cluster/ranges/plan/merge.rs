@@ -8,13 +8,12 @@ use engine::KeyRange;
 use sorted::DynSort as _;
 
 use super::{Condition, LOAD_UNIT, Planner};
-use crate::types::divided_by;
 use crate::types::ranges::{Quoted, RangeAction};
 
 impl Planner<'_> {
     pub(super) fn merge_at_rules(&mut self) {
         for (at, range) in self.layout.ranges.iter().enumerate().skip(1) {
-            let Some(prefix) = divided_by(self.policy, &range.keys.start) else { continue };
+            let Some(prefix) = self.policy.divided_by(&range.keys.start) else { continue };
             let (name, prefix) = (Quoted(&range.keys.start), Quoted(prefix.as_bytes()));
             let reason = format!("boundary {name} is inside never_inside prefix {prefix}");
             if !range.is_automatic {

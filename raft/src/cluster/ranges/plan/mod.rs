@@ -34,8 +34,8 @@ use engine::KeyRange;
 use engine::log::GroupId;
 use sorted::VecMap;
 
+use crate::types::HOME;
 use crate::types::ranges::{RangeAction, RangePolicy};
-use crate::types::{HOME, pinned_to, required_boundaries};
 
 /// The fixed-point scale of load values: this value stands for one write per second.
 pub(super) const LOAD_UNIT: u64 = 1000;
@@ -147,8 +147,8 @@ pub(super) fn plan(policy: &RangePolicy, layout: &Layout, held: &VecMap<Conditio
         policy,
         layout,
         held,
-        required: required_boundaries(policy),
-        pins: layout.ranges.iter().map(|range| pinned_to(policy, &range.keys)).collect(),
+        required: policy.required_boundaries(),
+        pins: layout.ranges.iter().map(|range| policy.pinned_to(&range.keys)).collect(),
         is_taken: layout.ranges.iter().map(|range| range.is_fixed).collect(),
         range_count: layout.ranges.len(),
         loads,

@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 use sorted::VecMap;
 
 use super::*;
-use crate::types::{divided_by, pinned_to, required_boundaries};
 
 /// Longer than any period of these tests.
 const LONG: Duration = Duration::from_secs(1_000_000);
@@ -315,12 +314,12 @@ proptest! {
             leaders,
         };
         model.settle(&policy);
-        prop_assert!(required_boundaries(&policy).keys().all(|key| model.starts.contains_key(key)));
+        prop_assert!(policy.required_boundaries().keys().all(|key| model.starts.contains_key(key)));
         for range in model.layout(LONG).ranges {
             let is_undivided = has_rules && range.size_points.iter().all(|point| point.key.starts_with(b"d/"));
             prop_assert!(range.bytes <= policy.split_bytes || is_undivided, "{range:?}");
-            prop_assert!(pinned_to(&policy, &range.keys).is_none_or(|group| group == range.group), "{range:?}");
-            prop_assert!(!range.is_automatic || divided_by(&policy, &range.keys.start).is_none(), "{range:?}");
+            prop_assert!(policy.pinned_to(&range.keys).is_none_or(|group| group == range.group), "{range:?}");
+            prop_assert!(!range.is_automatic || policy.divided_by(&range.keys.start).is_none(), "{range:?}");
         }
         let led = [1, 2, 3].map(|member| model.leaders.iter().filter(|leader| **leader == member).count());
         prop_assert!(led.iter().all(|a| led.iter().all(|b| a.abs_diff(*b) <= 1)), "{:?}", model.leaders);

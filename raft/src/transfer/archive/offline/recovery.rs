@@ -14,7 +14,7 @@ use sorted::VecMap;
 use super::super::Archive;
 use super::super::sets::merge_histories;
 use super::{Recovered, Survivors};
-use crate::local::{Identity, Lineage, Origin, begins_with};
+use crate::local::{Identity, Lineage, Origin};
 use crate::state::{Auth, Predecessor};
 use crate::transfer::import::{Import, bumped};
 use crate::types::request::{Alarm, AlarmKind, Member};
@@ -71,7 +71,7 @@ impl Survivors {
         // Its groups are in the state, so it is not held to a founder's `--raft-groups`.
         let mut origin = Origin { founds: false, ..Origin::alone(former.cluster_id, member.clone()) };
         let checksum = crc32fast::hash(&how.seed.to_le_bytes());
-        begins_with(&mut origin, checksum);
+        origin.begins_with(checksum);
         if how.is_rehearsal {
             origin.cluster_id ^= u64::from(checksum.max(1)) << 32;
         } else {

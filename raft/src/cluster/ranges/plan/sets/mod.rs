@@ -23,7 +23,6 @@ use sorted::{DynSort as _, VecMap};
 use super::{Condition, Plan, Planned, seconds_left};
 use crate::cluster::ranges::summary::{RangeSummary, SetSummary};
 use crate::remote::Room;
-use crate::types::pinned_to;
 use crate::types::ranges::{Quoted, RangeAction, RangePolicy};
 use crate::types::sets::SetId;
 use shares::{Share, shares};
@@ -99,7 +98,9 @@ impl<'a> SetPlanner<'a> {
             ranges.dyn_sort_by_key(|range| Reverse(range.bytes));
             for range in ranges {
                 let (reason, name) = (format!("set {set} is draining"), Quoted(&range.keys.start));
-                if pinned_to(self.policy, &range.keys)
+                if self
+                    .policy
+                    .pinned_to(&range.keys)
                     .is_some_and(|group| view.summary.groups.contains_key(&group))
                 {
                     self.plan
@@ -127,7 +128,9 @@ impl<'a> SetPlanner<'a> {
     fn move_pinned(&mut self) {
         for (&set, view) in self.sets {
             for range in &view.summary.ranges {
-                let Some(group) = pinned_to(self.policy, &range.keys)
+                let Some(group) = self
+                    .policy
+                    .pinned_to(&range.keys)
                     .filter(|group| !view.summary.groups.contains_key(group))
                 else {
                     continue;
@@ -176,7 +179,7 @@ impl<'a> SetPlanner<'a> {
     fn relieve(&mut self, set: SetId, measure: Measure, is_urgent: bool, reason: &str) {
         let aim = self.share(set, measure).aim;
         let is_movable =
-            |range: &&RangeSummary| measure.of(range) > 0 && pinned_to(self.policy, &range.keys).is_none();
+            |range: &&RangeSummary| measure.of(range) > 0 && self.policy.pinned_to(&range.keys).is_none();
         let mut ranges: Vec<_> = self.sets[&set].summary.ranges.iter().filter(is_movable).collect();
         ranges.dyn_sort_by_key(|range| Reverse(measure.of(range)));
         let (mut too_large, mut rests) = (None, false);
