@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::error::ErrorKind;
-use clap::{Arg, ArgAction, CommandFactory as _, FromArgMatches as _};
+use clap::{CommandFactory as _, Parser as _};
 
 use crate::workload::{Profile, REQUEST_BYTES_MAX};
 
@@ -26,13 +26,6 @@ impl Arguments {
     pub fn from_command_line(
         words: impl IntoIterator<Item = impl Into<OsString>>,
     ) -> Result<Self, clap::Error> {
-        Self::parse_with(Self::command(), words).map(|(arguments, _)| arguments)
-    }
-
-    fn parse_with(
-        command: clap::Command,
-        words: impl IntoIterator<Item = impl Into<OsString>>,
-    ) -> Result<(Self, clap::ArgMatches), clap::Error> {
         let mut words: Vec<OsString> = words.into_iter().map(Into::into).collect();
         let starts_with =
             |word: &OsString, start: &str| word.as_encoded_bytes().starts_with(start.as_bytes());
@@ -44,63 +37,14 @@ impl Arguments {
             }
             words.insert(1, "endpoint".into());
         }
-        let matches = command.try_get_matches_from(words)?;
-        let arguments = Self::from_arg_matches(&matches)?;
-        match arguments.command {
-            Command::Run(RunArguments { members, sets, .. })
-            | Command::Seeds(SeedsArguments { members, sets, .. })
-                if sets != 1 && members as u64 != 3 * u64::from(sets) =>
-            {
-                let reason =
-                    "each replica set has three members: use --members 6 --sets 2, or --members 9 --sets 3";
-                Err(Self::command().error(ErrorKind::ArgumentConflict, reason))
-            }
-            _ => Ok((arguments, matches)),
+        let arguments = Self::try_parse_from(words)?;
+        if let Command::Run(RunArguments { world, .. }) | Command::Seeds(SeedsArguments { world, .. }) =
+            &arguments.command
+            && let Some(reason) = world.conflict()
+        {
+            return Err(Self::command().error(ErrorKind::ArgumentConflict, reason));
         }
-    }
-}
-
-/// [`Arguments`], and the flags for which its exhaustive types have no field.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct Invocation {
-    /// The command and its other flags.
-    pub arguments: Arguments,
-    /// `--repair` of `run` and `seeds`.
-    pub repair: bool,
-}
-
-impl Invocation {
-    /// Parses a command line like [`Arguments::from_command_line`].
-    ///
-    /// # Errors
-    /// clap's error for an invalid command line, `--help` or `--version`.
-    pub fn from_command_line(
-        words: impl IntoIterator<Item = impl Into<OsString>>,
-    ) -> Result<Self, clap::Error> {
-        let flag = Arg::new("repair")
-            .long("repair")
-            .action(ArgAction::SetTrue)
-            .conflicts_with_all(["noisy", "compression"])
-            .help("Corrupt files for good and check their repair, instead of the usual clients and faults");
-        let command = Arguments::command().mut_subcommands(|command| match command.get_name() {
-            "run" => command.arg(flag.clone().conflicts_with("calm")),
-            "seeds" => command.arg(flag.clone()),
-            _ => command,
-        });
-        let (arguments, matches) = Arguments::parse_with(command, words)?;
-        let (Command::Run(RunArguments { members, .. }) | Command::Seeds(SeedsArguments { members, .. })) =
-            arguments.command
-        else {
-            return Ok(Invocation { arguments, repair: false });
-        };
-        let repair = matches.subcommand().is_some_and(|(_, flags)| flags.get_flag("repair"));
-        if repair && members < 3 {
-            return Err(
-                Arguments::command().error(ErrorKind::ArgumentConflict, "--repair needs --members 3 or more")
-            );
-        }
-        Ok(Invocation { arguments, repair })
+        Ok(arguments)
     }
 }
 
@@ -119,12 +63,9 @@ pub enum Command {
     Endpoint(EndpointArguments),
 }
 
-/// Flags of `simtest run`.
+/// The flags that `simtest run` and `simtest seeds` share.
 #[derive(Debug, Clone, clap::Args)]
-pub struct RunArguments {
-    /// Seed that determines the whole run.
-    #[arg(long)]
-    pub seed: u64,
+pub struct WorldArguments {
     /// Number of members.
     #[arg(long, default_value_t = 1, value_parser = members)]
     pub members: usize,
@@ -140,8 +81,32 @@ pub struct RunArguments {
     /// Let members compress values, with small training periods.
     #[arg(long, conflicts_with = "noisy")]
     pub compression: bool,
-    /// Disable fault injection.
+    /// Corrupt files for good and check their repair, instead of the usual clients and faults.
+    #[arg(long, conflicts_with_all = ["noisy", "compression"])]
+    pub repair: bool,
+}
+
+impl WorldArguments {
+    fn conflict(&self) -> Option<&'static str> {
+        if self.sets != 1 && self.members as u64 != 3 * u64::from(self.sets) {
+            Some("each replica set has three members: use --members 6 --sets 2, or --members 9 --sets 3")
+        } else {
+            (self.repair && self.members < 3).then_some("--repair needs --members 3 or more")
+        }
+    }
+}
+
+/// Flags of `simtest run`.
+#[derive(Debug, Clone, clap::Args)]
+pub struct RunArguments {
+    /// Seed that determines the whole run.
     #[arg(long)]
+    pub seed: u64,
+    /// The kind of world.
+    #[command(flatten)]
+    pub world: WorldArguments,
+    /// Disable fault injection.
+    #[arg(long, conflicts_with = "repair")]
     pub calm: bool,
     /// Write a trace of all events to this file, one per line.
     #[arg(long)]
@@ -160,21 +125,9 @@ pub struct SeedsArguments {
     /// Seed range, as FIRST..END; END is exclusive.
     #[arg(value_parser = seeds)]
     pub seeds: std::ops::Range<u64>,
-    /// Number of members.
-    #[arg(long, default_value_t = 1, value_parser = members)]
-    pub members: usize,
-    /// Number of raft groups.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
-    pub groups: u32,
-    /// Number of replica sets. Several need three members each.
-    #[arg(long, default_value_t = 1, conflicts_with = "noisy")]
-    pub sets: u32,
-    /// Add a noisy client and heartbeats, under a small admission policy.
-    #[arg(long)]
-    pub noisy: bool,
-    /// Let members compress values, with small training periods.
-    #[arg(long, conflicts_with = "noisy")]
-    pub compression: bool,
+    /// The kind of world.
+    #[command(flatten)]
+    pub world: WorldArguments,
     /// Number of parallel processes; defaults to the number of cores.
     #[arg(long)]
     pub jobs: Option<usize>,
@@ -255,7 +208,7 @@ mod tests {
     #[test]
     fn subcommands_and_flags_of_the_releases_exist() {
         compat::surface::assert_commands_exist("simtest", |words| {
-            Invocation::from_command_line(words).expect_err("help").to_string()
+            Arguments::from_command_line(words).expect_err("help").to_string()
         });
     }
 
@@ -291,6 +244,12 @@ mod tests {
 
     #[test]
     fn repair_needs_a_plain_cluster() {
+        let repairs = |arguments: Arguments| match arguments.command {
+            Command::Run(RunArguments { world, .. }) | Command::Seeds(SeedsArguments { world, .. }) => {
+                world.repair
+            }
+            _ => false,
+        };
         for (line, want) in [
             ("simtest run --seed 1 --members 3 --repair", Some(true)),
             ("simtest seeds 1..2 --members 3", Some(false)),
@@ -298,11 +257,7 @@ mod tests {
             ("simtest seeds 1..2 --repair", None),
             ("simtest seeds 1..2 --members 3 --repair --compression", None),
         ] {
-            assert_eq!(
-                Invocation::from_command_line(line.split(' ')).ok().map(|it| it.repair),
-                want,
-                "{line}"
-            );
+            assert_eq!(Arguments::from_command_line(line.split(' ')).ok().map(repairs), want, "{line}");
         }
     }
 

@@ -31,10 +31,11 @@ struct Summary {
 
 /// Runs a world for each seed and prints a summary as JSON. Exits with 1 if a world failed or coverage was
 /// too low, and with 2 if the summary cannot be written.
-pub(crate) fn run(arguments: &SeedsArguments, repair: bool) -> ExitCode {
+pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
+    let world = &arguments.world;
     let jobs = arguments.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     let next = AtomicU64::new(arguments.seeds.start);
-    let (members, groups) = (arguments.members.to_string(), arguments.groups.to_string());
+    let (members, groups) = (world.members.to_string(), world.groups.to_string());
     let (tell, told) = mpsc::channel();
     let mut summary = Summary::default();
     std::thread::scope(|scope| {
@@ -49,11 +50,11 @@ pub(crate) fn run(arguments: &SeedsArguments, repair: bool) -> ExitCode {
                     let seed_text = seed.to_string();
                     let mut words =
                         vec!["run", "--seed", &seed_text, "--members", members, "--groups", groups];
-                    let sets = arguments.sets.to_string();
-                    words.extend(arguments.noisy.then_some("--noisy"));
-                    words.extend(arguments.compression.then_some("--compression"));
-                    words.extend(repair.then_some("--repair"));
-                    if arguments.sets > 1 {
+                    let sets = world.sets.to_string();
+                    words.extend(world.noisy.then_some("--noisy"));
+                    words.extend(world.compression.then_some("--compression"));
+                    words.extend(world.repair.then_some("--repair"));
+                    if world.sets > 1 {
                         words.extend(["--sets", &sets]);
                     }
                     let ran = child::run(&words);
@@ -70,12 +71,12 @@ pub(crate) fn run(arguments: &SeedsArguments, repair: bool) -> ExitCode {
             }
         }
     });
-    if repair {
+    if world.repair {
         summary.below_floor = summary.coverage.below_repair_floor(summary.seeds);
     } else {
         check_floors(&mut summary, arguments);
     }
-    if arguments.members == 3 && arguments.sets == 1 && !arguments.noisy {
+    if world.members == 3 && world.sets == 1 && !world.noisy {
         summary.below_floor.extend(summary.coverage.below_copy_floor(summary.seeds));
     }
     match serde_json::to_string_pretty(&summary) {
@@ -90,36 +91,29 @@ pub(crate) fn run(arguments: &SeedsArguments, repair: bool) -> ExitCode {
 }
 
 /// Notes the events that were too rare, and the checkers that checked nothing.
-fn check_floors(summary: &mut Summary, arguments: &SeedsArguments) {
-    summary.below_floor = if arguments.noisy {
+fn check_floors(summary: &mut Summary, SeedsArguments { seeds, world, .. }: &SeedsArguments) {
+    summary.below_floor = if world.noisy {
         summary.coverage.below_noisy_floor(summary.seeds)
-    } else if arguments.sets > 1 {
+    } else if world.sets > 1 {
         summary.coverage.below_set_floor(summary.seeds)
     } else {
-        summary.coverage.below_floor(summary.seeds, arguments.members, arguments.groups)
+        summary.coverage.below_floor(summary.seeds, world.members, world.groups)
     };
-    let has_groups = arguments.groups > 1 || arguments.sets > 1;
-    summary.below_floor.extend(summary.coverage.below_aim_floor(
-        summary.seeds,
-        arguments.members,
-        has_groups,
-    ));
-    if arguments.compression {
+    let has_groups = world.groups > 1 || world.sets > 1;
+    summary.below_floor.extend(summary.coverage.below_aim_floor(summary.seeds, world.members, has_groups));
+    if world.compression {
         summary.below_floor.extend(summary.coverage.below_compression_floor(summary.seeds));
     }
-    let is_timed =
-        arguments.seeds.clone().any(|seed| Plan::new(seed, arguments.members).lies_from_ms.is_none());
+    let is_timed = seeds.clone().any(|seed| Plan::new(seed, world.members).lies_from_ms.is_none());
     if is_timed {
-        summary
-            .below_floor
-            .extend(summary.coverage.below_availability_floor(summary.seeds, arguments.members));
+        summary.below_floor.extend(summary.coverage.below_availability_floor(summary.seeds, world.members));
     }
     let of_availability = if is_timed { &OF_AVAILABILITY[..] } else { &[] };
-    let is_judged = |guarantee: &&&str| arguments.members == 1 || !OF_ONE_MEMBER.contains(*guarantee);
-    let recovers = |seed| !arguments.noisy && Plan::is_recovery(seed, arguments.members);
-    let of_histories = if arguments.seeds.clone().all(recovers) { &[][..] } else { &GUARANTEES };
-    let of_recovery = if arguments.seeds.clone().any(recovers) { &OF_RECOVERY[..] } else { &[] };
-    let of_noise = OF_NOISE.iter().chain([&MODEST_CLIENT]).filter(|_| arguments.noisy);
+    let is_judged = |guarantee: &&&str| world.members == 1 || !OF_ONE_MEMBER.contains(*guarantee);
+    let recovers = |seed| !world.noisy && Plan::is_recovery(seed, world.members);
+    let of_histories = if seeds.clone().all(recovers) { &[][..] } else { &GUARANTEES };
+    let of_recovery = if seeds.clone().any(recovers) { &OF_RECOVERY[..] } else { &[] };
+    let of_noise = OF_NOISE.iter().chain([&MODEST_CLIENT]).filter(|_| world.noisy);
     let idle = of_histories
         .iter()
         .chain(of_recovery)

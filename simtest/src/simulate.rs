@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use rustix::process::{Resource, Rlimit, setrlimit};
-use simtest::cli::{ReplayArguments, RunArguments};
+use simtest::cli::{ReplayArguments, RunArguments, WorldArguments};
 use simtest::world::{self, Plan, Report, Scenario, Trace};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
@@ -17,15 +17,15 @@ const CPU_SECONDS_MAX: u64 = 600;
 
 /// Runs the world of one seed and prints its report as JSON. Exits with 1 if a check failed, and with 2 if
 /// the world could not run.
-pub(crate) fn run(arguments: &RunArguments, repair: bool) -> ExitCode {
+pub(crate) fn run(arguments: &RunArguments) -> ExitCode {
+    let WorldArguments { members, groups, sets, noisy, compression, repair } = arguments.world;
     let draw = if arguments.calm { Plan::calm } else { Plan::new };
-    let plan =
-        draw(arguments.seed, arguments.members).with_groups(arguments.groups).with_sets(arguments.sets);
-    let plan = if arguments.noisy { plan.with_noise() } else { plan };
+    let plan = draw(arguments.seed, members).with_groups(groups).with_sets(sets);
+    let plan = if noisy { plan.with_noise() } else { plan };
     let plan = if repair {
         Scenario::of_repair(&plan)
     } else {
-        Scenario::new(Plan { compresses: arguments.compression, ..plan })
+        Scenario::new(Plan { compresses: compression, ..plan })
     };
     if let Some(path) = &arguments.plan
         && let Err(error) = store(&plan, path)
@@ -115,8 +115,7 @@ fn in_a_world(plan: Scenario, path: Option<&Path>) -> Result<Report, String> {
     let trace = Trace::new(text);
     let traced = trace.clone();
     let thread = std::thread::Builder::new().name("world".to_owned());
-    let running =
-        thread.spawn(move || world::run_scenario(&plan, &traced)).map_err(|error| error.to_string())?;
+    let running = thread.spawn(move || world::run(&plan, &traced)).map_err(|error| error.to_string())?;
     let report = running.join().map_err(|_| "the world itself panicked".to_owned())?;
     trace.flush().map_err(|error| format!("the trace can't be written: {error}"))?;
     Ok(report)

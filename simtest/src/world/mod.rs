@@ -155,16 +155,12 @@ impl Report {
     }
 }
 
-/// Runs `plan`. The calling thread must be new, and the process must have run no other world.
-#[must_use]
-pub fn run(plan: &Plan, trace: &Trace) -> Report {
-    run_phases(&Scenario::bare(plan.clone()), trace)
-}
-
 /// Runs the scenario's plan and, if that passes, its phases: retention, copy, lease time, aimed rounds and
 /// availability. A repair world runs its own rounds instead, and then its copy phase.
+///
+/// The calling thread must be new, and the process must have run no other world.
 #[must_use]
-pub fn run_scenario(scenario: &Scenario, trace: &Trace) -> Report {
+pub fn run(scenario: &Scenario, trace: &Trace) -> Report {
     match &scenario.repair {
         Some(rounds) => run_repair(scenario, rounds, trace),
         None => run_phases(scenario, trace),

@@ -4,7 +4,6 @@ macro_rules! bugs {
     ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
         /// One rule of the protocol left out.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum Bug {
             $($(#[doc = $doc])+ $name,)+
         }

@@ -17,7 +17,6 @@ use crate::world::{Delays, Plan};
 /// A [`Plan`] and the availability phase after it: the contents of a plan file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Scenario {
     /// The part of the run before the availability phase.
     #[serde(flatten)]
