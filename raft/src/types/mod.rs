@@ -8,10 +8,8 @@
 //! * [`space`] defines space usage reports, and [`activity`] those of client load and recent events.
 
 pub mod activity;
-pub mod auth;
 pub mod policy;
 pub mod ranges;
-pub mod request;
 pub mod sets;
 pub mod space;
 
@@ -21,5 +19,5 @@ pub(crate) use raft_base::types::{
 };
 pub use raft_base::types::{
     Budget, Build, Bump, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberDates, Monitor, Past,
-    Result, Spawner, Task, is_standby,
+    Result, Spawner, Task, auth, is_standby, request,
 };
