@@ -1,5 +1,5 @@
 //! Implements the `keelsonpb.Backups` gRPC service, which streams a checkpoint of this member's data files to
-//! `keelson backup`. Not part of etcd's API.
+//! `keelson backup`, and `keelsonpb.BackupReports`. Not part of etcd's API.
 
 use std::sync::Arc;
 
@@ -9,43 +9,45 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::Context;
 use super::call::{Call, Endings};
+use super::erased::Outcome;
 use crate::metrics::grpc::Method;
 use crate::protocol::checkpoints::{SERVES_RANGES, VERIFIES, WANTED_SET};
 use crate::protocol::pb::keelsonpb as pb;
 
-#[derive(Debug, Clone)]
-pub(crate) struct BackupsApi(pub(super) Arc<Context>);
-
-/// The gRPC methods.
-impl BackupsApi {
-    pub(super) async fn checkpoint(
-        &self,
-        request: Request<Streaming<pb::CheckpointRequest>>,
-    ) -> Result<Response<BoxStream<'static, Result<pb::CheckpointResponse, Status>>>, Status> {
-        let call = self.0.begin(Method::BackupsCheckpoint, request.metadata())?;
-        let header = self.0.header(self.0.store.revision());
-        let wanted_set = request.metadata().get(WANTED_SET).map(|set| set.to_str().ok()?.parse().ok());
-        if wanted_set == Some(None) {
-            return call
-                .answer(Err(Status::invalid_argument(format!("keelson: {WANTED_SET} must be a number"))));
-        }
-        match self
-            .0
-            .checkpoints
-            .begin(self.0.store.clone(), wanted_set.flatten(), request.into_inner(), header)
-            .await
-        {
-            Ok(answers) => {
-                let sending =
-                    Sending { endings: self.0.endings(call.needs_leader).without_shedding(), call, answers };
-                let mut response = Response::new(stream::unfold(Some(sending), Sending::send).boxed());
-                response.metadata_mut().insert(SERVES_RANGES, 1.into());
-                response.metadata_mut().insert(VERIFIES, 1.into());
-                Ok(response)
-            }
-            Err(refusal) => call.answer(Err(refusal)),
-        }
+pub(super) async fn checkpoint(
+    context: Arc<Context>,
+    request: Request<Streaming<pb::CheckpointRequest>>,
+) -> Result<Response<BoxStream<'static, Result<pb::CheckpointResponse, Status>>>, Status> {
+    let call = context.begin(Method::BackupsCheckpoint, request.metadata())?;
+    let header = context.header(context.store.revision());
+    let wanted_set = request.metadata().get(WANTED_SET).map(|set| set.to_str().ok()?.parse().ok());
+    if wanted_set == Some(None) {
+        return call.answer(Err(Status::invalid_argument(format!("keelson: {WANTED_SET} must be a number"))));
     }
+    match context
+        .checkpoints
+        .begin(context.store.clone(), wanted_set.flatten(), request.into_inner(), header)
+        .await
+    {
+        Ok(answers) => {
+            let sending =
+                Sending { endings: context.endings(call.needs_leader).without_shedding(), call, answers };
+            let mut response = Response::new(stream::unfold(Some(sending), Sending::send).boxed());
+            response.metadata_mut().insert(SERVES_RANGES, 1.into());
+            response.metadata_mut().insert(VERIFIES, 1.into());
+            Ok(response)
+        }
+        Err(refusal) => call.answer(Err(refusal)),
+    }
+}
+
+/// A client calls this after storing a backup, to update the metric for the time of the last one.
+pub(super) async fn backup_stored(
+    context: &Context,
+    _: pb::BackupStoredRequest,
+) -> Outcome<pb::BackupStoredResponse> {
+    context.metrics.last_backup.incremental.set_to_now();
+    Ok(pb::BackupStoredResponse { header: context.header(context.store.revision()) })
 }
 
 /// The response stream of a checkpoint.

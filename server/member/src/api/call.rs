@@ -9,7 +9,7 @@ use raft::policy::Client;
 use raft::{Store, Trace};
 use tonic::codec::CompressionEncoding;
 use tonic::metadata::MetadataMap;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Response, Status};
 
 use super::Context;
 use super::accounted::Accounted;
@@ -66,15 +66,18 @@ impl Call {
         self.respond(result.map(Response::new))
     }
 
-    /// Records a unary call's status code and response size, and wraps `result` in a response.
-    pub(super) fn respond_to_read<T: prost::Message>(
-        self,
-        result: Result<T, Status>,
-    ) -> Result<Response<T>, Status> {
-        if let (Some(trace), Ok(response)) = (&self.trace, &result) {
+    /// Adds the size of a response to the call's trace, if the call is sampled.
+    pub(super) fn sent_message(&self, response: &impl prost::Message) {
+        if let Some(trace) = &self.trace {
             trace.sent(response.encoded_len());
         }
-        self.answer(result)
+    }
+
+    /// Ends the call's trace now, so that a wait for other clients does not rank it among the slowest requests.
+    pub(super) fn start_waiting(&mut self) {
+        if let Some(trace) = self.trace.take() {
+            trace.set_outcome("Started");
+        }
     }
 
     /// Records the status code of a unary call whose response is already built.
@@ -106,33 +109,6 @@ impl Context {
                 Err(refusal.into())
             }
         }
-    }
-
-    /// Begins a call with [`Context::begin`], and counts the request in the load statistics. Also returns the
-    /// caller's store handle.
-    pub(super) fn begin_accounted(
-        &self,
-        method: Method,
-        request: &Request<impl Accounted>,
-    ) -> Result<(Call, Store), Status> {
-        let mut call = self.begin(method, request.metadata())?;
-        let mut store = self.asked_by(request.extensions());
-        call.account(&mut store, request.get_ref());
-        Ok((call, store))
-    }
-
-    /// Begins a call that blocks on other clients. It is counted in the load statistics at once, so that its
-    /// wait does not rank it among the slowest requests.
-    pub(super) fn begin_waiting(
-        &self,
-        method: Method,
-        request: &Request<impl Accounted>,
-    ) -> Result<(Call, Store), Status> {
-        let (mut call, _) = self.begin_accounted(method, request)?;
-        if let Some(trace) = call.trace.take() {
-            trace.set_outcome("Started");
-        }
-        Ok((call, self.asked_by(request.extensions())))
     }
 
     /// Checks the call's metadata. Returns whether the client requires a leader.

@@ -1,16 +1,14 @@
 //! The `etcdserverpb.Cluster` service: lists, adds, updates, promotes and removes members.
 
-use std::sync::Arc;
-
 use raft::Store;
 use raft::request::{Member, MemberChange};
 use sorted::DynSort as _;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use super::Context;
+use super::erased::Outcome;
 use crate::config::{Url, ids};
-use crate::metrics::grpc::Method;
-use crate::protocol::error::{Refusal, status};
+use crate::protocol::error::Refusal;
 use crate::protocol::pb::etcdserverpb::{
     Member as Shown, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
@@ -18,79 +16,55 @@ use crate::protocol::pb::etcdserverpb::{
 };
 use crate::protocol::translate;
 
-#[derive(Debug, Clone)]
-pub(crate) struct ClusterApi(pub(super) Arc<Context>);
-
-impl ClusterApi {
-    async fn list(&self, request: MemberListRequest) -> Result<MemberListResponse, Status> {
-        if request.linearizable {
-            self.0.store.linearizable_barrier().await.map_err(|error| status(&error))?;
-        }
-        // Membership has no revision.
-        let header = self.0.header(0);
-        let members = self.0.store.members().into_iter().map(translate::member).collect();
-        Ok(MemberListResponse { header, members })
+pub(super) async fn member_list(
+    context: &Context,
+    request: MemberListRequest,
+) -> Outcome<MemberListResponse> {
+    if request.linearizable {
+        context.store.linearizable_barrier().await?;
     }
-
-    /// Applies a membership change, and returns the new member list.
-    async fn change(&self, change: MemberChange) -> Result<Vec<Shown>, Status> {
-        let members = self.0.store.member_change(change).await.map_err(|error| status(&error))?;
-        Ok(members.into_iter().map(translate::member).collect())
-    }
-
-    async fn add(&self, request: MemberAddRequest) -> Result<MemberAddResponse, Status> {
-        let member = new_member(&self.0.store, &request.peer_ur_ls, request.is_learner)?;
-        let members = self.change(MemberChange::Add(member.clone())).await?;
-        Ok(MemberAddResponse { header: self.0.header(0), member: Some(translate::member(member)), members })
-    }
+    // Membership has no revision.
+    let header = context.header(0);
+    let members = context.store.members().into_iter().map(translate::member).collect();
+    Ok(MemberListResponse { header, members })
 }
 
-/// The gRPC methods.
-impl ClusterApi {
-    pub(super) async fn member_list(
-        &self,
-        request: Request<MemberListRequest>,
-    ) -> Result<Response<MemberListResponse>, Status> {
-        let call = self.0.begin(Method::ClusterMemberList, request.metadata())?;
-        call.answer(self.list(request.into_inner()).await)
-    }
+pub(super) async fn member_add(context: &Context, request: MemberAddRequest) -> Outcome<MemberAddResponse> {
+    let member = new_member(&context.store, &request.peer_ur_ls, request.is_learner)?;
+    let members = change(context, MemberChange::Add(member.clone())).await?;
+    Ok(MemberAddResponse { header: context.header(0), member: Some(translate::member(member)), members })
+}
 
-    pub(super) async fn member_add(
-        &self,
-        request: Request<MemberAddRequest>,
-    ) -> Result<Response<MemberAddResponse>, Status> {
-        let call = self.0.begin(Method::ClusterMemberAdd, request.metadata())?;
-        call.answer(self.add(request.into_inner()).await)
-    }
+pub(super) async fn member_remove(
+    context: &Context,
+    request: MemberRemoveRequest,
+) -> Outcome<MemberRemoveResponse> {
+    let members = change(context, MemberChange::Remove(request.id)).await?;
+    Ok(MemberRemoveResponse { header: context.header(0), members })
+}
 
-    pub(super) async fn member_remove(
-        &self,
-        request: Request<MemberRemoveRequest>,
-    ) -> Result<Response<MemberRemoveResponse>, Status> {
-        let call = self.0.begin(Method::ClusterMemberRemove, request.metadata())?;
-        let members = self.change(MemberChange::Remove(request.get_ref().id)).await;
-        call.answer(members.map(|members| MemberRemoveResponse { header: self.0.header(0), members }))
-    }
+pub(super) async fn member_update(
+    context: &Context,
+    request: MemberUpdateRequest,
+) -> Outcome<MemberUpdateResponse> {
+    // As in etcd, the URLs are not validated.
+    let MemberUpdateRequest { id, peer_ur_ls: peer_urls } = request;
+    let members = change(context, MemberChange::Move { id, peer_urls }).await?;
+    Ok(MemberUpdateResponse { header: context.header(0), members })
+}
 
-    pub(super) async fn member_update(
-        &self,
-        request: Request<MemberUpdateRequest>,
-    ) -> Result<Response<MemberUpdateResponse>, Status> {
-        let call = self.0.begin(Method::ClusterMemberUpdate, request.metadata())?;
-        // As in etcd, the URLs are not validated.
-        let MemberUpdateRequest { id, peer_ur_ls: peer_urls } = request.into_inner();
-        let members = self.change(MemberChange::Move { id, peer_urls }).await;
-        call.answer(members.map(|members| MemberUpdateResponse { header: self.0.header(0), members }))
-    }
+pub(super) async fn member_promote(
+    context: &Context,
+    request: MemberPromoteRequest,
+) -> Outcome<MemberPromoteResponse> {
+    let members = change(context, MemberChange::Promote(request.id)).await?;
+    Ok(MemberPromoteResponse { header: context.header(0), members })
+}
 
-    pub(super) async fn member_promote(
-        &self,
-        request: Request<MemberPromoteRequest>,
-    ) -> Result<Response<MemberPromoteResponse>, Status> {
-        let call = self.0.begin(Method::ClusterMemberPromote, request.metadata())?;
-        let members = self.change(MemberChange::Promote(request.get_ref().id)).await;
-        call.answer(members.map(|members| MemberPromoteResponse { header: self.0.header(0), members }))
-    }
+/// Applies a membership change, and returns the new member list.
+async fn change(context: &Context, change: MemberChange) -> Outcome<Vec<Shown>> {
+    let members = context.store.member_change(change).await?;
+    Ok(members.into_iter().map(translate::member).collect())
 }
 
 /// Builds the record of a member to add, with the ID that etcd would give it.

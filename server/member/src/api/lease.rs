@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, FuturesOrdered, StreamExt as _};
-use raft::Store;
 use raft::policy::Client;
 use raft::request::LeaseGrant;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -13,6 +12,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use super::Context;
 use super::accounted::Accounted as _;
 use super::call::{self, Call, Endings};
+use super::erased::{Outcome, UnaryCall};
 use crate::auth::Credentials;
 use crate::metrics::grpc::{CODES, Method};
 use crate::protocol::error::{Refusal, status, worded_by_tonic};
@@ -29,104 +29,71 @@ const UNDER_WAY_MAX: usize = 256;
 /// the client tries another member.
 const SHEDDING_TIMEOUT: Duration = Duration::from_secs(1);
 
-#[derive(Debug, Clone)]
-pub(crate) struct LeaseApi(pub(super) Arc<Context>);
-
-impl LeaseApi {
-    async fn grant(&self, store: &Store, request: LeaseGrantRequest) -> Result<LeaseGrantResponse, Status> {
-        check_lease_grant(store)?;
-        let grant = LeaseGrant { id: request.id, ttl_seconds: request.ttl };
-        let at = store.lease_grant(grant).await.map_err(|error| status(&error))?;
-        Ok(LeaseGrantResponse {
-            header: self.0.header(at.revision),
-            id: at.answer.id,
-            ttl: at.answer.granted_ttl_seconds,
-            error: String::new(),
-        })
-    }
-
-    async fn revoke(
-        &self,
-        store: &Store,
-        request: LeaseRevokeRequest,
-    ) -> Result<LeaseRevokeResponse, Status> {
-        let at = store.lease_revoke(request.id).await.map_err(|error| status(&error))?;
-        Ok(LeaseRevokeResponse { header: self.0.header(at.revision) })
-    }
-
-    async fn time_to_live(
-        &self,
-        store: &Store,
-        request: LeaseTimeToLiveRequest,
-    ) -> Result<LeaseTimeToLiveResponse, Status> {
-        let asked = store.lease_time_to_live(request.id, request.keys);
-        let at = asked.await.map_err(|error| status(&error))?;
-        Ok(LeaseTimeToLiveResponse {
-            header: self.0.header(at.revision),
-            id: request.id,
-            ttl: at.answer.ttl_seconds,
-            granted_ttl: at.answer.granted_ttl_seconds,
-            keys: at.answer.keys,
-        })
-    }
-
-    async fn leases(&self, store: &Store) -> Result<LeaseLeasesResponse, Status> {
-        let at = store.leases().await.map_err(|error| status(&error))?;
-        let leases = at.answer.into_iter().map(|id| LeaseStatus { id }).collect();
-        Ok(LeaseLeasesResponse { header: self.0.header(at.revision), leases })
-    }
+pub(super) async fn lease_grant(
+    call: &mut UnaryCall,
+    request: LeaseGrantRequest,
+) -> Outcome<LeaseGrantResponse> {
+    call.account(&request);
+    check_lease_grant(&call.caller)?;
+    let grant = LeaseGrant { id: request.id, ttl_seconds: request.ttl };
+    let at = call.caller.lease_grant(grant).await?;
+    Ok(LeaseGrantResponse {
+        header: call.header(at.revision),
+        id: at.answer.id,
+        ttl: at.answer.granted_ttl_seconds,
+        error: String::new(),
+    })
 }
 
-/// The gRPC methods.
-impl LeaseApi {
-    pub(super) async fn lease_grant(
-        &self,
-        request: Request<LeaseGrantRequest>,
-    ) -> Result<Response<LeaseGrantResponse>, Status> {
-        let (call, store) = self.0.begin_accounted(Method::LeaseGrant, &request)?;
-        call.answer(self.grant(&store, request.into_inner()).await)
-    }
+pub(super) async fn lease_revoke(
+    call: &mut UnaryCall,
+    request: LeaseRevokeRequest,
+) -> Outcome<LeaseRevokeResponse> {
+    call.account(&request);
+    let at = call.caller.lease_revoke(request.id).await?;
+    Ok(LeaseRevokeResponse { header: call.header(at.revision) })
+}
 
-    pub(super) async fn lease_revoke(
-        &self,
-        request: Request<LeaseRevokeRequest>,
-    ) -> Result<Response<LeaseRevokeResponse>, Status> {
-        let (call, store) = self.0.begin_accounted(Method::LeaseRevoke, &request)?;
-        call.answer(self.revoke(&store, request.into_inner()).await)
-    }
+pub(super) async fn lease_time_to_live(
+    call: &mut UnaryCall,
+    request: LeaseTimeToLiveRequest,
+) -> Outcome<LeaseTimeToLiveResponse> {
+    call.account(&request);
+    let at = call.caller.lease_time_to_live(request.id, request.keys).await?;
+    Ok(call.account_response(LeaseTimeToLiveResponse {
+        header: call.header(at.revision),
+        id: request.id,
+        ttl: at.answer.ttl_seconds,
+        granted_ttl: at.answer.granted_ttl_seconds,
+        keys: at.answer.keys,
+    }))
+}
 
-    pub(super) async fn lease_keep_alive(
-        &self,
-        request: Request<Streaming<LeaseKeepAliveRequest>>,
-    ) -> Result<Response<BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>>, Status> {
-        let call = self.0.begin(Method::LeaseKeepAlive, request.metadata())?;
-        let session = Session {
-            endings: self.0.endings(call.needs_leader).for_renewals(),
-            context: Arc::clone(&self.0),
-            call,
-            credentials: request.extensions().get().cloned().unwrap_or_default(),
-            client: call::client(request.extensions()),
-            requests: Some(request.into_inner()),
-            renewals: FuturesOrdered::new(),
-        };
-        Ok(Response::new(stream::unfold(Some(session), Session::answer).boxed()))
-    }
+pub(super) async fn lease_leases(
+    call: &mut UnaryCall,
+    request: LeaseLeasesRequest,
+) -> Outcome<LeaseLeasesResponse> {
+    call.account(&request);
+    let at = call.caller.leases().await?;
+    let leases = at.answer.into_iter().map(|id| LeaseStatus { id }).collect();
+    Ok(call.account_response(LeaseLeasesResponse { header: call.header(at.revision), leases }))
+}
 
-    pub(super) async fn lease_time_to_live(
-        &self,
-        request: Request<LeaseTimeToLiveRequest>,
-    ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
-        let (call, store) = self.0.begin_accounted(Method::LeaseTimeToLive, &request)?;
-        call.respond_to_read(self.time_to_live(&store, request.into_inner()).await)
-    }
-
-    pub(super) async fn lease_leases(
-        &self,
-        request: Request<LeaseLeasesRequest>,
-    ) -> Result<Response<LeaseLeasesResponse>, Status> {
-        let (call, store) = self.0.begin_accounted(Method::LeaseLeases, &request)?;
-        call.respond_to_read(self.leases(&store).await)
-    }
+pub(super) async fn lease_keep_alive(
+    context: Arc<Context>,
+    request: Request<Streaming<LeaseKeepAliveRequest>>,
+) -> Result<Response<BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>>, Status> {
+    let call = context.begin(Method::LeaseKeepAlive, request.metadata())?;
+    let session = Session {
+        endings: context.endings(call.needs_leader).for_renewals(),
+        context,
+        call,
+        credentials: request.extensions().get().cloned().unwrap_or_default(),
+        client: call::client(request.extensions()),
+        requests: Some(request.into_inner()),
+        renewals: FuturesOrdered::new(),
+    };
+    Ok(Response::new(stream::unfold(Some(session), Session::answer).boxed()))
 }
 
 /// The state of a keep-alive stream.

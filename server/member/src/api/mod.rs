@@ -4,7 +4,7 @@
 //! * `call`: the metrics, metadata checks and response header of every call; `deadline`: enforces
 //!   `grpc-timeout`.
 //! * `routes`: the handler of each method. `unary`: the fast path for KV; `erased`: the other unary methods,
-//!   through tonic.
+//!   through tonic. It begins and ends their calls, so a handler only maps a request to a response.
 //! * `kv`, `watch`, `lease`, `cluster`, `maintenance`, `auth`: one of etcd's services each. `hash`,
 //!   `snapshot`, `downgrade`: methods of `maintenance`.
 //! * `range`: Range and RangeStream; `rows`: sends a message of any length in chunks; `framing`: gRPC's wire
@@ -15,7 +15,7 @@
 //! * `activity`: load by client and key; `accounted`: classifies requests for it.
 //! * `checkpoints`: streams a member's files for a backup; `stalled`: aborts a stream whose client does not
 //!   read.
-//! * `groups`, `sets`, `backups`, `backup_reports`, `policies`, `space`: Keelson's own services for raft
+//! * `groups`, `sets`, `backups`, `policies`, `space`: Keelson's own services for raft
 //!   groups, replica sets, backups, admission control and space usage. `reconciler`: the range reconciler's
 //!   methods; `versions`: the members' releases.
 //!
@@ -26,7 +26,6 @@ mod accounted;
 mod activity;
 mod apart;
 mod auth;
-mod backup_reports;
 mod backups;
 mod call;
 pub(crate) mod checkpoints;

@@ -1,13 +1,14 @@
 //! The methods of `keelsonpb.Groups` for the range reconciler: range statistics, its plan and its policy.
 
+use raft::Error;
 use raft::ranges::{PlannedAction, RangePolicy, RangeStats};
-use raft::{Error, Result};
 use serde_json::{Map, Value, json};
 
 use super::Context;
+use super::erased::Outcome;
 use crate::protocol::pb::keelsonpb as pb;
 
-pub(super) async fn stats(context: &Context) -> Result<pb::RangeStatsResponse> {
+pub(super) async fn stats(context: &Context, _: pb::RangeStatsRequest) -> Outcome<pb::RangeStatsResponse> {
     let revision = context.store.linearizable_barrier().await?;
     let measured = |stats: RangeStats| pb::MeasuredRange {
         range: Some(pb::OwnedRange {
@@ -29,7 +30,7 @@ pub(super) async fn stats(context: &Context) -> Result<pb::RangeStatsResponse> {
     })
 }
 
-pub(super) async fn plan(context: &Context) -> Result<pb::RangePlanResponse> {
+pub(super) async fn plan(context: &Context, _: pb::RangePlanRequest) -> Outcome<pb::RangePlanResponse> {
     let revision = context.store.linearizable_barrier().await?;
     let plan = context.store.range_plan().await?;
     let action = |PlannedAction { action, reason, .. }| pb::PlannedAction {
@@ -45,7 +46,10 @@ pub(super) async fn plan(context: &Context) -> Result<pb::RangePlanResponse> {
     })
 }
 
-pub(super) async fn policy(context: &Context) -> Result<pb::RangePolicyGetResponse> {
+pub(super) async fn policy(
+    context: &Context,
+    _: pb::RangePolicyGetRequest,
+) -> Outcome<pb::RangePolicyGetResponse> {
     let revision = context.store.linearizable_barrier().await?;
     let policy = json!(*context.store.range_policy()).to_string();
     Ok(pb::RangePolicyGetResponse { header: context.header(revision), policy })
@@ -55,12 +59,12 @@ pub(super) async fn policy(context: &Context) -> Result<pb::RangePolicyGetRespon
 /// one replaces the whole policy, even if it is partial.
 pub(super) async fn set_policy(
     context: &Context,
-    request: &pb::RangePolicySetRequest,
-) -> Result<pb::RangePolicySetResponse> {
+    request: pb::RangePolicySetRequest,
+) -> Outcome<pb::RangePolicySetResponse> {
     let store = &context.store;
     let mut revision = store.linearizable_barrier().await?;
     let previous = store.range_policy();
-    let policy = updated(&previous, request).map_err(|error| Error::InvalidPolicy(error.to_string()))?;
+    let policy = updated(&previous, &request).map_err(|error| Error::InvalidPolicy(error.to_string()))?;
     store.check_range_policy(&policy)?;
     if !request.dry_run {
         revision = store.set_range_policy(&policy).await?.revision;

@@ -12,21 +12,13 @@ use raft::policy::Client;
 use tonic::body::Body;
 use tower::service_fn;
 
-use super::activity::ActivityApi;
-use super::auth::AuthApi;
-use super::backup_reports::BackupReportsApi;
-use super::backups::BackupsApi;
-use super::cluster::ClusterApi;
-use super::groups::GroupsApi;
-use super::lease::LeaseApi;
-use super::maintenance::MaintenanceApi;
-use super::policies::PoliciesApi;
-use super::recipes::{ElectionApi, LockApi};
-use super::sets::SetsApi;
-use super::space::SpaceApi;
+use super::erased::{self, UnaryCall};
+use super::recipes::{election, lock};
 use super::unary::{self, Answered, Received};
-use super::versions::VersionsApi;
-use super::{Services, erased, range, watch};
+use super::{
+    Services, activity, auth, backups, cluster, groups, lease, maintenance, policies, range, reconciler,
+    sets, space, versions, watch,
+};
 use crate::metrics::grpc::Method;
 use crate::protocol::codec::{CountingCodec, grpc};
 use crate::protocol::nested::NestedTxn;
@@ -34,6 +26,7 @@ use crate::protocol::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, P
 
 impl Services {
     /// Serves a call of `method`. `client` and `watches` belong to its connection.
+    #[allow(clippy::unnecessary_mut_passed, reason = "only some handlers change the call")]
     pub(crate) fn call<B: Received>(
         &self,
         method: Method,
@@ -52,21 +45,20 @@ impl Services {
             };
         }
         macro_rules! unary {
-            ($api:ident::$handler:ident) => {
-                erased::serve(context, request, largest, |context, request| {
+            ($handler:path) => {
+                erased::serve(context, method, request, largest, |context, method, request| {
                     Box::pin(async move {
-                        erased::response($api(context).$handler(erased::decode(request)?).await)
+                        let (mut call, request) = UnaryCall::begin(context, method, request)?;
+                        let outcome = $handler(&mut call, request).await;
+                        call.end(outcome)
                     })
                 })
             };
         }
         macro_rules! stream {
-            ($kind:ident, $api:ident::$handler:ident) => {{
+            ($kind:ident, $handler:path) => {{
                 let request = request.map(Body::new);
-                let service = service_fn(move |request| {
-                    let api = $api(Arc::clone(&context));
-                    async move { api.$handler(request).await }
-                });
+                let service = service_fn(move |request| $handler(Arc::clone(&context), request));
                 Box::pin(
                     async move { Ok(grpc(CountingCodec::default(), largest).$kind(service, request).await) },
                 )
@@ -83,76 +75,76 @@ impl Services {
                 let response = watch::answer(context, request, largest, watches.clone());
                 Box::pin(async move { Ok(response.await) })
             }
-            Method::LeaseGrant => unary!(LeaseApi::lease_grant),
-            Method::LeaseRevoke => unary!(LeaseApi::lease_revoke),
-            Method::LeaseKeepAlive => stream!(streaming, LeaseApi::lease_keep_alive),
-            Method::LeaseTimeToLive => unary!(LeaseApi::lease_time_to_live),
-            Method::LeaseLeases => unary!(LeaseApi::lease_leases),
-            Method::ClusterMemberList => unary!(ClusterApi::member_list),
-            Method::ClusterMemberAdd => unary!(ClusterApi::member_add),
-            Method::ClusterMemberRemove => unary!(ClusterApi::member_remove),
-            Method::ClusterMemberUpdate => unary!(ClusterApi::member_update),
-            Method::ClusterMemberPromote => unary!(ClusterApi::member_promote),
-            Method::MaintenanceAlarm => unary!(MaintenanceApi::alarm),
-            Method::MaintenanceStatus => unary!(MaintenanceApi::status),
-            Method::MaintenanceDefragment => unary!(MaintenanceApi::defragment),
-            Method::MaintenanceHash => unary!(MaintenanceApi::hash),
-            Method::MaintenanceHashKv => unary!(MaintenanceApi::hash_kv),
-            Method::MaintenanceSnapshot => stream!(server_streaming, MaintenanceApi::snapshot),
-            Method::MaintenanceMoveLeader => unary!(MaintenanceApi::move_leader),
-            Method::MaintenanceDowngrade => unary!(MaintenanceApi::downgrade),
-            Method::AuthEnable => unary!(AuthApi::auth_enable),
-            Method::AuthDisable => unary!(AuthApi::auth_disable),
-            Method::AuthStatus => unary!(AuthApi::auth_status),
-            Method::AuthAuthenticate => unary!(AuthApi::authenticate),
-            Method::AuthUserAdd => unary!(AuthApi::user_add),
-            Method::AuthUserGet => unary!(AuthApi::user_get),
-            Method::AuthUserList => unary!(AuthApi::user_list),
-            Method::AuthUserDelete => unary!(AuthApi::user_delete),
-            Method::AuthUserChangePassword => unary!(AuthApi::user_change_password),
-            Method::AuthUserGrantRole => unary!(AuthApi::user_grant_role),
-            Method::AuthUserRevokeRole => unary!(AuthApi::user_revoke_role),
-            Method::AuthRoleAdd => unary!(AuthApi::role_add),
-            Method::AuthRoleGet => unary!(AuthApi::role_get),
-            Method::AuthRoleList => unary!(AuthApi::role_list),
-            Method::AuthRoleDelete => unary!(AuthApi::role_delete),
-            Method::AuthRoleGrantPermission => unary!(AuthApi::role_grant_permission),
-            Method::AuthRoleRevokePermission => unary!(AuthApi::role_revoke_permission),
-            Method::Lock => unary!(LockApi::lock),
-            Method::Unlock => unary!(LockApi::unlock),
-            Method::ElectionCampaign => unary!(ElectionApi::campaign),
-            Method::ElectionProclaim => unary!(ElectionApi::proclaim),
-            Method::ElectionLeader => unary!(ElectionApi::leader),
-            Method::ElectionObserve => stream!(server_streaming, ElectionApi::observe),
-            Method::ElectionResign => unary!(ElectionApi::resign),
-            Method::GroupsRangeList => unary!(GroupsApi::range_list),
-            Method::GroupsRangeSplit => unary!(GroupsApi::range_split),
-            Method::GroupsRangeMerge => unary!(GroupsApi::range_merge),
-            Method::GroupsRangeMove => unary!(GroupsApi::range_move),
-            Method::GroupsGroupList => unary!(GroupsApi::group_list),
-            Method::GroupsGroupLead => unary!(GroupsApi::group_lead),
-            Method::GroupsGroupAdd => unary!(GroupsApi::group_add),
-            Method::GroupsGroupRetire => unary!(GroupsApi::group_retire),
-            Method::BackupsCheckpoint => stream!(streaming, BackupsApi::checkpoint),
-            Method::VersionsVersionList => unary!(VersionsApi::version_list),
-            Method::PoliciesPolicyGet => unary!(PoliciesApi::policy_get),
-            Method::PoliciesPolicySet => unary!(PoliciesApi::policy_set),
-            Method::GroupsRangeStats => unary!(GroupsApi::range_stats),
-            Method::GroupsRangePlan => unary!(GroupsApi::range_plan),
-            Method::GroupsRangePolicyGet => unary!(GroupsApi::range_policy_get),
-            Method::GroupsRangePolicySet => unary!(GroupsApi::range_policy_set),
-            Method::SetsSetList => unary!(SetsApi::set_list),
-            Method::SetsSetAdd => unary!(SetsApi::set_add),
-            Method::SetsSetDrain => unary!(SetsApi::set_drain),
-            Method::SetsSetRemove => unary!(SetsApi::set_remove),
-            Method::SetsSetMemberAdd => unary!(SetsApi::set_member_add),
-            Method::SetsSetGroupAdd => unary!(SetsApi::set_group_add),
-            Method::SetsMovePace => unary!(SetsApi::move_pace),
-            Method::SetsMoveCancel => unary!(SetsApi::move_cancel),
-            Method::SpaceUsage => unary!(SpaceApi::space_usage),
-            Method::SpaceKeyHistory => unary!(SpaceApi::key_history),
-            Method::BackupReportsBackupStored => unary!(BackupReportsApi::backup_stored),
-            Method::ActivityTop => unary!(ActivityApi::top),
+            Method::LeaseGrant => unary!(lease::lease_grant),
+            Method::LeaseRevoke => unary!(lease::lease_revoke),
+            Method::LeaseKeepAlive => stream!(streaming, lease::lease_keep_alive),
+            Method::LeaseTimeToLive => unary!(lease::lease_time_to_live),
+            Method::LeaseLeases => unary!(lease::lease_leases),
+            Method::ClusterMemberList => unary!(cluster::member_list),
+            Method::ClusterMemberAdd => unary!(cluster::member_add),
+            Method::ClusterMemberRemove => unary!(cluster::member_remove),
+            Method::ClusterMemberUpdate => unary!(cluster::member_update),
+            Method::ClusterMemberPromote => unary!(cluster::member_promote),
+            Method::MaintenanceAlarm => unary!(maintenance::alarm),
+            Method::MaintenanceStatus => unary!(maintenance::member_status),
+            Method::MaintenanceDefragment => unary!(maintenance::defragment),
+            Method::MaintenanceHash => unary!(maintenance::hash),
+            Method::MaintenanceHashKv => unary!(maintenance::hash_kv),
+            Method::MaintenanceSnapshot => stream!(server_streaming, maintenance::snapshot),
+            Method::MaintenanceMoveLeader => unary!(maintenance::move_leader),
+            Method::MaintenanceDowngrade => unary!(maintenance::downgrade),
+            Method::AuthEnable => unary!(auth::auth_enable),
+            Method::AuthDisable => unary!(auth::auth_disable),
+            Method::AuthStatus => unary!(auth::auth_status),
+            Method::AuthAuthenticate => unary!(auth::authenticate),
+            Method::AuthUserAdd => unary!(auth::user_add),
+            Method::AuthUserGet => unary!(auth::user_get),
+            Method::AuthUserList => unary!(auth::user_list),
+            Method::AuthUserDelete => unary!(auth::user_delete),
+            Method::AuthUserChangePassword => unary!(auth::user_change_password),
+            Method::AuthUserGrantRole => unary!(auth::user_grant_role),
+            Method::AuthUserRevokeRole => unary!(auth::user_revoke_role),
+            Method::AuthRoleAdd => unary!(auth::role_add),
+            Method::AuthRoleGet => unary!(auth::role_get),
+            Method::AuthRoleList => unary!(auth::role_list),
+            Method::AuthRoleDelete => unary!(auth::role_delete),
+            Method::AuthRoleGrantPermission => unary!(auth::role_grant_permission),
+            Method::AuthRoleRevokePermission => unary!(auth::role_revoke_permission),
+            Method::Lock => unary!(lock::lock),
+            Method::Unlock => unary!(lock::unlock),
+            Method::ElectionCampaign => unary!(election::campaign),
+            Method::ElectionProclaim => unary!(election::proclaim),
+            Method::ElectionLeader => unary!(election::leader),
+            Method::ElectionObserve => stream!(server_streaming, election::observe),
+            Method::ElectionResign => unary!(election::resign),
+            Method::GroupsRangeList => unary!(groups::range_list),
+            Method::GroupsRangeSplit => unary!(groups::range_split),
+            Method::GroupsRangeMerge => unary!(groups::range_merge),
+            Method::GroupsRangeMove => unary!(groups::range_move),
+            Method::GroupsGroupList => unary!(groups::group_list),
+            Method::GroupsGroupLead => unary!(groups::group_lead),
+            Method::GroupsGroupAdd => unary!(groups::group_add),
+            Method::GroupsGroupRetire => unary!(groups::group_retire),
+            Method::BackupsCheckpoint => stream!(streaming, backups::checkpoint),
+            Method::VersionsVersionList => unary!(versions::version_list),
+            Method::PoliciesPolicyGet => unary!(policies::policy_get),
+            Method::PoliciesPolicySet => unary!(policies::policy_set),
+            Method::GroupsRangeStats => unary!(reconciler::stats),
+            Method::GroupsRangePlan => unary!(reconciler::plan),
+            Method::GroupsRangePolicyGet => unary!(reconciler::policy),
+            Method::GroupsRangePolicySet => unary!(reconciler::set_policy),
+            Method::SetsSetList => unary!(sets::set_list),
+            Method::SetsSetAdd => unary!(sets::set_add),
+            Method::SetsSetDrain => unary!(sets::set_drain),
+            Method::SetsSetRemove => unary!(sets::set_remove),
+            Method::SetsSetMemberAdd => unary!(sets::set_member_add),
+            Method::SetsSetGroupAdd => unary!(sets::set_group_add),
+            Method::SetsMovePace => unary!(sets::move_pace),
+            Method::SetsMoveCancel => unary!(sets::move_cancel),
+            Method::SpaceUsage => unary!(space::space_usage),
+            Method::SpaceKeyHistory => unary!(space::key_history),
+            Method::BackupReportsBackupStored => unary!(backups::backup_stored),
+            Method::ActivityTop => unary!(activity::top),
         }
     }
 }

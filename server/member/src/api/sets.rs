@@ -1,154 +1,110 @@
 //! Implements the `keelsonpb.Sets` gRPC service, which manages replica sets and the moves of ranges between
 //! them. Not part of etcd's API.
 
-use std::sync::Arc;
-
 use raft::request::{At, Member};
 use raft::sets::{MoveStatus, SetStatus, SetsStatus};
-use tonic::{Request, Response, Status};
 
 use super::Context;
 use super::cluster::new_member;
-use crate::metrics::grpc::Method;
+use super::erased::{Outcome, UnaryCall};
 use crate::protocol::STANDBY_KEY;
-use crate::protocol::error::status;
 use crate::protocol::pb::keelsonpb as pb;
 use crate::protocol::translate;
 
-#[derive(Debug, Clone)]
-pub(crate) struct SetsApi(pub(super) Arc<Context>);
-
-/// The gRPC methods.
-impl SetsApi {
-    pub(super) async fn set_list(
-        &self,
-        request: Request<pb::SetListRequest>,
-    ) -> Result<Response<pb::SetListResponse>, Status> {
-        let call = self.0.begin(Method::SetsSetList, request.metadata())?;
-        call.answer(self.list(request.get_ref().with_figures).await.map_err(|error| status(&error)))
-    }
-
-    pub(super) async fn set_add(
-        &self,
-        request: Request<pb::SetAddRequest>,
-    ) -> Result<Response<pb::SetAddResponse>, Status> {
-        let call = self.0.begin(Method::SetsSetAdd, request.metadata())?;
-        call.answer(self.add(request.into_inner()).await)
-    }
-
-    pub(super) async fn set_drain(
-        &self,
-        request: Request<pb::SetDrainRequest>,
-    ) -> Result<Response<pb::SetListResponse>, Status> {
-        let call = self.0.begin(Method::SetsSetDrain, request.metadata())?;
-        let pb::SetDrainRequest { set, stop } = request.into_inner();
-        call.answer(self.after(self.0.store.drain_set(set, !stop).await))
-    }
-
-    pub(super) async fn set_remove(
-        &self,
-        request: Request<pb::SetRemoveRequest>,
-    ) -> Result<Response<pb::SetListResponse>, Status> {
-        let call = self.0.begin(Method::SetsSetRemove, request.metadata())?;
-        call.answer(self.after(self.0.store.remove_set(request.get_ref().set).await))
-    }
-
-    pub(super) async fn set_member_add(
-        &self,
-        request: Request<pb::SetMemberAddRequest>,
-    ) -> Result<Response<pb::SetAddResponse>, Status> {
-        let call = self.0.begin(Method::SetsSetMemberAdd, request.metadata())?;
-        let is_standby = request.metadata().get(STANDBY_KEY).is_some_and(|value| value.as_bytes() == b"true");
-        call.answer(self.add_member(request.into_inner(), is_standby).await)
-    }
-
-    pub(super) async fn set_group_add(
-        &self,
-        request: Request<pb::SetGroupAddRequest>,
-    ) -> Result<Response<pb::SetGroupAddResponse>, Status> {
-        let call = self.0.begin(Method::SetsSetGroupAdd, request.metadata())?;
-        let added = self.0.store.group_add_to_set(request.get_ref().set).await;
-        let header = self.0.header(self.0.store.revision());
-        call.answer(
-            added.map(|group| pb::SetGroupAddResponse { header, group }).map_err(|error| status(&error)),
-        )
-    }
-
-    pub(super) async fn move_pace(
-        &self,
-        request: Request<pb::MovePaceRequest>,
-    ) -> Result<Response<pb::SetListResponse>, Status> {
-        let call = self.0.begin(Method::SetsMovePace, request.metadata())?;
-        let pb::MovePaceRequest { paused, bytes_per_second } = request.into_inner();
-        call.answer(self.after(self.0.store.pace_moves(paused, bytes_per_second).await))
-    }
-
-    pub(super) async fn move_cancel(
-        &self,
-        request: Request<pb::MoveCancelRequest>,
-    ) -> Result<Response<pb::SetListResponse>, Status> {
-        let call = self.0.begin(Method::SetsMoveCancel, request.metadata())?;
-        call.answer(self.after(self.0.store.cancel_moves().await))
-    }
+pub(super) async fn set_list(context: &Context, request: pb::SetListRequest) -> Outcome<pb::SetListResponse> {
+    let store = &context.store;
+    store.linearizable_barrier().await?;
+    Ok(response(
+        context,
+        if request.with_figures { store.sets().await? } else { store.sets_without_figures() },
+    ))
 }
 
-impl SetsApi {
-    async fn list(&self, with_figures: bool) -> raft::Result<pb::SetListResponse> {
-        let store = &self.0.store;
-        store.linearizable_barrier().await?;
-        Ok(self.response(if with_figures { store.sets().await? } else { store.sets_without_figures() }))
+pub(super) async fn set_add(context: &Context, request: pb::SetAddRequest) -> Outcome<pb::SetAddResponse> {
+    let store = &context.store;
+    store.linearizable_barrier().await?;
+    let known = store.members();
+    let mut members = Vec::new();
+    for member in &request.members {
+        let mut member = new_member(store, &member.peer_urls, false)?;
+        // An ID depends on the time, and the store recognizes a repeated request by its IDs.
+        let is_same = |known: &&Member| known.name.is_empty() && known.peer_urls == member.peer_urls;
+        member.id = known.iter().find(is_same).map_or(member.id, |known| known.id);
+        members.push(member);
     }
+    let ids = members.iter().map(|member| member.id).collect();
+    let set = store.add_set(members).await?;
+    Ok(added(context, set, ids, store.members()))
+}
 
-    async fn add(&self, request: pb::SetAddRequest) -> Result<pb::SetAddResponse, Status> {
-        let store = &self.0.store;
-        store.linearizable_barrier().await.map_err(|error| status(&error))?;
-        let known = store.members();
-        let mut members = Vec::new();
-        for member in &request.members {
-            let mut member = new_member(store, &member.peer_urls, false)?;
-            // An ID depends on the time, and the store recognizes a repeated request by its IDs.
-            let is_same = |known: &&Member| known.name.is_empty() && known.peer_urls == member.peer_urls;
-            member.id = known.iter().find(is_same).map_or(member.id, |known| known.id);
-            members.push(member);
-        }
-        let added = members.iter().map(|member| member.id).collect();
-        let set = store.add_set(members).await.map_err(|error| status(&error))?;
-        Ok(self.added(set, added, store.members()))
-    }
+pub(super) async fn set_drain(
+    context: &Context,
+    request: pb::SetDrainRequest,
+) -> Outcome<pb::SetListResponse> {
+    context.store.drain_set(request.set, !request.stop).await?;
+    Ok(after_change(context))
+}
 
-    async fn add_member(
-        &self,
-        request: pb::SetMemberAddRequest,
-        is_standby: bool,
-    ) -> Result<pb::SetAddResponse, Status> {
-        let store = &self.0.store;
-        let member = new_member(store, &request.member.unwrap_or_default().peer_urls, request.is_learner)?;
-        let member = if is_standby { member.into_standby() } else { member };
-        let added = vec![member.id];
-        let members = store.member_add_to_set(member, request.set).await.map_err(|error| status(&error))?;
-        Ok(self.added(request.set, added, members))
-    }
+pub(super) async fn set_remove(
+    context: &Context,
+    request: pb::SetRemoveRequest,
+) -> Outcome<pb::SetListResponse> {
+    context.store.remove_set(request.set).await?;
+    Ok(after_change(context))
+}
 
-    fn added(&self, set: u32, added: Vec<u64>, members: Vec<Member>) -> pb::SetAddResponse {
-        let members = members.into_iter().map(translate::member).collect();
-        pb::SetAddResponse { header: self.0.header(self.0.store.revision()), set, added, members }
-    }
+pub(super) async fn set_member_add(
+    call: &UnaryCall,
+    request: pb::SetMemberAddRequest,
+) -> Outcome<pb::SetAddResponse> {
+    let is_standby = call.metadata.get(STANDBY_KEY).is_some_and(|value| value.as_bytes() == b"true");
+    let member = new_member(&call.store, &request.member.unwrap_or_default().peer_urls, request.is_learner)?;
+    let member = if is_standby { member.into_standby() } else { member };
+    let ids = vec![member.id];
+    let members = call.store.member_add_to_set(member, request.set).await?;
+    Ok(added(call, request.set, ids, members))
+}
 
-    /// Converts the outcome of a replica set change to its response: the current list of sets.
-    fn after(&self, outcome: raft::Result<()>) -> Result<pb::SetListResponse, Status> {
-        outcome.map(|()| self.response(self.0.store.sets_without_figures())).map_err(|error| status(&error))
-    }
+pub(super) async fn set_group_add(
+    context: &Context,
+    request: pb::SetGroupAddRequest,
+) -> Outcome<pb::SetGroupAddResponse> {
+    let group = context.store.group_add_to_set(request.set).await?;
+    Ok(pb::SetGroupAddResponse { header: context.header(context.store.revision()), group })
+}
 
-    fn response(&self, At { revision, answer }: At<SetsStatus>) -> pb::SetListResponse {
-        let members = self.0.store.members();
-        pb::SetListResponse {
-            header: self.0.header(revision),
-            sets: answer.sets.into_iter().map(|set| replica_set(set, &members)).collect(),
-            moves: answer.moves.into_iter().map(range_move).collect(),
-            moves_paused: answer.pace.paused,
-            move_bytes_per_second: answer.pace.bytes_per_second,
-            moves_wait_for_compaction: answer.waits_for_compaction,
-        }
+pub(super) async fn move_pace(
+    context: &Context,
+    request: pb::MovePaceRequest,
+) -> Outcome<pb::SetListResponse> {
+    context.store.pace_moves(request.paused, request.bytes_per_second).await?;
+    Ok(after_change(context))
+}
+
+pub(super) async fn move_cancel(context: &Context, _: pb::MoveCancelRequest) -> Outcome<pb::SetListResponse> {
+    context.store.cancel_moves().await?;
+    Ok(after_change(context))
+}
+
+fn added(context: &Context, set: u32, added: Vec<u64>, members: Vec<Member>) -> pb::SetAddResponse {
+    let members = members.into_iter().map(translate::member).collect();
+    pb::SetAddResponse { header: context.header(context.store.revision()), set, added, members }
+}
+
+/// The response to a change of replica sets: their current list.
+fn after_change(context: &Context) -> pb::SetListResponse {
+    response(context, context.store.sets_without_figures())
+}
+
+fn response(context: &Context, At { revision, answer }: At<SetsStatus>) -> pb::SetListResponse {
+    let members = context.store.members();
+    pb::SetListResponse {
+        header: context.header(revision),
+        sets: answer.sets.into_iter().map(|set| replica_set(set, &members)).collect(),
+        moves: answer.moves.into_iter().map(range_move).collect(),
+        moves_paused: answer.pace.paused,
+        move_bytes_per_second: answer.pace.bytes_per_second,
+        moves_wait_for_compaction: answer.waits_for_compaction,
     }
 }
 

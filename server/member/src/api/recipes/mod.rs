@@ -13,8 +13,8 @@
 //!
 //! INVARIANT: a cancelled wait leaves no key behind, and no task except the one that deletes the key.
 
-mod election;
-mod lock;
+pub(super) mod election;
+pub(super) mod lock;
 mod observe;
 mod queue;
 
@@ -24,9 +24,6 @@ use tonic::Status;
 
 use crate::protocol::error::answer;
 use crate::protocol::limits::check_lease_grant;
-
-pub(crate) use election::ElectionApi;
-pub(crate) use lock::LockApi;
 
 /// TTL of the lease that the server grants if the client supplies none. It is never renewed.
 const OWN_LEASE_SECONDS: i64 = 60;
