@@ -48,5 +48,8 @@ pub mod rpc {
     }
 }
 
+/// The server of `keelsonpb.Backups`, for mocks. Keelson itself uses no generated server.
 #[cfg(feature = "full")]
-include!(concat!(env!("OUT_DIR"), "/servers.rs"));
+pub mod mock {
+    include!(concat!(env!("OUT_DIR"), "/servers/keelsonpb.rs"));
+}

@@ -8,7 +8,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
 use server_base::client::ClientOptions;
 use server_base::protocol::pb::keelsonpb as pb;
-use server_base::protocol::pb::keelsonpb::backups_server::{Backups, BackupsServer};
+use server_base::protocol::pb::mock::backups_server::{Backups, BackupsServer};
 use server_tools::backup::{Catalogue, SaveOptions, save_cluster};
 use tokio::net::TcpListener;
 use tonic::{Request, Response, Status, Streaming};

@@ -1,6 +1,6 @@
 //! The client protocol: messages, status codes and limits. It has no handlers and no connections.
 //!
-//! * [`pb`] has the protobuf messages and service traits. [`codec`] encodes and decodes the messages, and
+//! * [`pb`] has the protobuf messages. [`codec`] encodes and decodes them, and
 //!   `traffic` counts their bytes.
 //! * `nested` decodes nested transactions, and `translate` converts between messages and the store's types.
 //! * `checkpoints` has the metadata keys of backups, and `stored` the records in etcd's database.
@@ -16,14 +16,16 @@ pub mod error;
 pub mod limits;
 pub mod members;
 pub mod nested;
-pub mod pb;
 pub mod space;
 pub mod stored;
 pub mod traffic;
 pub mod translate;
 pub mod version;
 
-/// The gRPC metadata key with which `Sets.SetMemberAdd` adds a standby. Released messages cannot get a field.
+pub use keelson_proto as pb;
+
+/// The gRPC metadata key with which `Sets.SetMemberAdd` adds a standby. It is no field, because the members and
+/// tools of 0.1.6 know only this key: such a member would ignore a field, and add an ordinary learner.
 pub const STANDBY_KEY: &str = "keelson-standby";
 
 /// The request metadata with the newest cluster version whose admission policies the client can decode. Without it,
