@@ -20,5 +20,5 @@ pub mod serve;
 
 use server_base::{
     auth, bolt, config, data_dir, descriptors, discovery, errors, import, logging, peers, protocol, recover,
-    runtime, settings, tls, util,
+    runtime, settings, tls, util, values,
 };

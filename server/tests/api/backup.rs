@@ -255,7 +255,7 @@ fn damage_is_found_and_old_backups_go_with_their_files() {
     };
     let before = size();
     let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
-    assert_eq!(catalogue.prune(1).expect("pruned"), 1);
+    assert_eq!(catalogue.prune(1, None).expect("pruned"), 1);
     assert!(size() < before, "{} bytes of {before}", size());
     assert!(folder.path().join("notes").exists());
     let newest = catalogue.backups()[0].clone();
@@ -380,7 +380,9 @@ async fn plan(
 }
 
 async fn apply(plan: Result<Plan, BackupError>) -> Outcome {
-    soon(plan.expect("planned").apply(ExpiredKeys::Skip, &mut |_| ())).await.expect("restored")
+    soon(plan.expect("planned").apply(ExpiredKeys::Skip, &mut |_| (), std::future::pending()))
+        .await
+        .expect("restored")
 }
 
 #[test]
@@ -471,7 +473,8 @@ fn keys_whose_lease_is_gone_are_skipped_and_listed() {
                     other.join().expect("revoked");
                 }
             };
-            let outcome = soon(plan.apply(expired_keys, &mut each)).await.expect("restored");
+            let outcome =
+                soon(plan.apply(expired_keys, &mut each, std::future::pending())).await.expect("restored");
             assert_eq!(outcome.expired, ["own/expired", "own/taken", "own/late"], "{expired_keys:?}");
             let counts = (outcome.counts.created, outcome.left_deleted as u64, outcome.conflicts.len());
             assert_eq!(counts, (created, 5 - created, 0), "{expired_keys:?}");
@@ -605,7 +608,7 @@ fn a_backup_by_a_clock_that_was_ahead_is_not_the_newest_for_ever() {
         early["made_ms"] = 4_102_444_800_123u64.into();
         let disk = engine::disk::MemoryDisk::new();
         raft::sealed_json::store(&disk, "x", &early).expect("written");
-        catalogue.prune(1).expect("nothing to remove");
+        catalogue.prune(1, None).expect("nothing to remove");
         drop(catalogue);
         let mut files =
             std::fs::read_dir(folder.path()).expect("there").map(|entry| entry.expect("read").path());
@@ -620,7 +623,7 @@ fn a_backup_by_a_clock_that_was_ahead_is_not_the_newest_for_ever() {
         let saved = backup(running, folder.path()).await;
         let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
         assert_eq!(catalogue.backups().last(), Some(&saved.backup), "the last one made is the newest");
-        assert_eq!(catalogue.prune(1).expect("pruned"), 1);
+        assert_eq!(catalogue.prune(1, None).expect("pruned"), 1);
         assert_eq!(catalogue.backups(), [saved.backup]);
     });
 }

@@ -347,7 +347,7 @@ async fn a_restore_survives_a_compaction_and_a_killed_member_and_counts_only_its
             cluster.members.signal(0, "KILL");
         }
     };
-    let outcome = plan.apply(ExpiredKeys::Skip, &mut each).await.unwrap();
+    let outcome = plan.apply(ExpiredKeys::Skip, &mut each, std::future::pending()).await.unwrap();
     assert_eq!((listed, outcome.counts.created, outcome.conflicts), (249, 249, vec!["/app/249".into()]));
     assert_eq!(cluster.values("/app/").await, [&["old"; 249][..], &["theirs"]].concat());
 }
@@ -363,8 +363,8 @@ async fn a_restore_leaves_a_stalled_member_but_writes_to_no_other_cluster() {
     cluster.members.signal(0, "STOP");
     let (mut first, mut second) = (|_: &_| (), |_: &_| ());
     let (astray, right) = tokio::join!(
-        astray.apply(ExpiredKeys::Skip, &mut first),
-        right.apply(ExpiredKeys::Skip, &mut second)
+        astray.apply(ExpiredKeys::Skip, &mut first, std::future::pending()),
+        right.apply(ExpiredKeys::Skip, &mut second, std::future::pending())
     );
     assert!(astray.unwrap_err().to_string().contains("the history has forked"));
     assert_eq!((right.unwrap().counts.created, other.values("/app/").await.len()), (1, 0));
@@ -401,7 +401,11 @@ async fn a_write_whose_response_is_lost_counts_once() {
         }
     };
     let restore = async {
-        plan(&connect(&endpoints).await, revision).await.apply(ExpiredKeys::Skip, &mut |_| ()).await.unwrap()
+        plan(&connect(&endpoints).await, revision)
+            .await
+            .apply(ExpiredKeys::Skip, &mut |_| (), std::future::pending())
+            .await
+            .unwrap()
     };
     let ((), outcome) = tokio::join!(proxy, restore);
     assert_eq!((outcome.counts.created, outcome.conflicts.len()), (2, 0));

@@ -92,7 +92,7 @@ impl Endpoint {
     pub(super) async fn dial(&self, tls: Option<&Arc<ClientConfig>>) -> io::Result<Box<dyn Stream>> {
         let stream: Box<dyn Stream> = match &self.address {
             Address::Socket(path) => Box::new(UnixStream::connect(path).await?),
-            Address::Port(port) => Box::new(crate::net::dial::tcp(&self.host, *port).await?),
+            Address::Port(port) => Box::new(crate::net::dial::tcp(None, &self.host, *port).await?),
         };
         if !self.is_secure {
             return Ok(stream);

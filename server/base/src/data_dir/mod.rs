@@ -96,17 +96,12 @@ fn is_ours(name: &str) -> bool {
         || name.strip_suffix(".new") == Some(ETCD_SOURCE)
 }
 
-/// Rejects a directory that holds another program's data.
+/// Rejects a directory that holds another program's data. `remedies` spells the settings in the error.
 ///
 /// # Errors
 /// [`ServeError::Config`] naming the directory and its contents; [`ServeError::DataDir`] if it cannot be
 /// read.
-pub fn validate(path: &Path) -> Result<(), ServeError> {
-    validate_with(path, Remedies::FLAGS)
-}
-
-/// As [`validate`], for a start that spells its settings as `remedies` says.
-pub(crate) fn validate_with(path: &Path, remedies: Remedies) -> Result<(), ServeError> {
+pub fn validate(path: &Path, remedies: Remedies) -> Result<(), ServeError> {
     let entries = match std::fs::read_dir(path) {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
@@ -239,7 +234,7 @@ pub fn make_new(path: &Path) -> Result<DirDisk, ServeError> {
         clear(path).map_err(|error| failed(path, &error))?;
         drop(held);
     }
-    validate(path)?;
+    validate(path, Remedies::FLAGS)?;
     let is_something = |entry: std::io::Result<std::fs::DirEntry>| {
         entry.is_ok_and(|entry| entry.file_name() != LOCK && is_ours(&entry.file_name().to_string_lossy()))
     };
@@ -372,21 +367,22 @@ mod tests {
         std::fs::create_dir(dir.path().join("lost+found")).expect("made");
         drop(make_new(dir.path()).expect("the root of a file system is empty"));
         std::fs::write(dir.path().join(MANIFEST_POINTER), "").expect("written");
-        let error = validate(dir.path()).expect_err("it looks like a first start").to_string();
+        let error =
+            validate(dir.path(), Remedies::FLAGS).expect_err("it looks like a first start").to_string();
         assert!(error.contains("interrupted"), "{error}");
         std::fs::write(dir.path().join("config"), "").expect("written");
         let again = make_new(dir.path()).expect("it begins anew");
         assert!(dir.path().join("config").exists(), "a launcher's file stays");
         assert!(!dir.path().join(MANIFEST_POINTER).exists());
         finish_new(&again).expect("ended");
-        validate(dir.path()).expect("nothing is left");
+        validate(dir.path(), Remedies::FLAGS).expect("nothing is left");
     }
 
     #[test]
     fn only_making_makes_anything() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("a").join("b");
-        validate(&path).expect("nothing is nobody's");
+        validate(&path, Remedies::FLAGS).expect("nothing is nobody's");
         assert!(take_existing(&path).expect("nothing to take").is_none());
         assert!(!dir.path().join("a").exists(), "looking makes nothing");
         let held = make(&path).expect("made");
@@ -396,6 +392,9 @@ mod tests {
         assert!(take_existing(&path).expect("free again").is_some());
         let file = dir.path().join("file");
         std::fs::write(&file, "text").expect("written");
-        assert!(matches!(validate(&file), Err(ServeError::DataDir { .. })), "a file is no directory");
+        assert!(
+            matches!(validate(&file, Remedies::FLAGS), Err(ServeError::DataDir { .. })),
+            "a file is no directory"
+        );
     }
 }

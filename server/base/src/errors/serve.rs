@@ -39,6 +39,9 @@ pub enum ServeError {
         /// The OS error.
         source: std::io::Error,
     },
+    /// A signal stopped the server before it accepted clients.
+    #[error("the server was stopped during startup")]
+    StoppedEarly,
     /// The store cannot open, or failed while it served.
     #[error("{0}")]
     Store(#[from] raft::Error),

@@ -58,7 +58,7 @@ pub fn locate(config: &Config) -> Result<Location, ServeError> {
         if has("member") && (config.import_etcd_data || config.imports_restored) {
             return Ok(Location { path: data_dir.join(IMPORTED_STORE), needs_import: true });
         } else if has("member") || has("snap") && has("wal") {
-            data_dir::validate_with(data_dir, config.remedies)?;
+            data_dir::validate(data_dir, config.remedies)?;
         }
     }
     Ok(Location { path, needs_import: false })

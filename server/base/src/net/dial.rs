@@ -12,13 +12,8 @@ use tokio::net::{TcpSocket, TcpStream};
 /// How long a connection attempt runs before the next one starts in parallel.
 const NEXT_AFTER: Duration = Duration::from_millis(100);
 
-/// Connects to the first address of `host` that responds.
-pub(crate) async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
-    tcp_from(None, host, port).await
-}
-
-/// Like [`tcp`], but binds connections to `source` if the destination has the same address family.
-pub(crate) async fn tcp_from(source: Option<IpAddr>, host: &str, port: u16) -> io::Result<TcpStream> {
+/// Connects to the first address of `host` that responds. Binds to `source` if that has the same address family.
+pub(crate) async fn tcp(source: Option<IpAddr>, host: &str, port: u16) -> io::Result<TcpStream> {
     let connect = |address: SocketAddr| async move {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         if let Some(source) = source.filter(|source| source.is_ipv4() == address.is_ipv4()) {

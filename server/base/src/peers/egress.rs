@@ -20,7 +20,7 @@ use tokio::net::TcpStream;
 use tower::ServiceExt as _;
 
 use crate::config::Url;
-use crate::net::dial::{first, tcp_from};
+use crate::net::dial::{first, tcp};
 
 /// Time between attempts to connect to a peer directly, while the attempt through a proxy is pending.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -53,7 +53,7 @@ pub(crate) async fn connect(url: &Url) -> io::Result<TcpStream> {
 }
 
 async fn connect_with(url: &Url, source: Option<IpAddr>, proxy: Option<Intercept>) -> io::Result<TcpStream> {
-    let direct = || tcp_from(source, url.host(), url.port());
+    let direct = || tcp(source, url.host(), url.port());
     let Some(proxy) = proxy else { return direct().await };
     let retried = async {
         loop {
@@ -85,7 +85,7 @@ async fn tunnel(url: &Url, source: Option<IpAddr>, proxy: &Intercept) -> io::Res
     };
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     let port = uri.port_u16().unwrap_or(if is_socks { 1080 } else { 80 });
-    let mut stream = Some(TokioIo::new(tcp_from(source, host, port).await?));
+    let mut stream = Some(TokioIo::new(tcp(source, host, port).await?));
     let connected = tower::service_fn(move |_: Uri| {
         std::future::ready(stream.take().ok_or(io::Error::from(io::ErrorKind::NotConnected)))
     });

@@ -24,6 +24,7 @@ use crate::errors::ServeError;
 use crate::import::store_dir;
 use crate::settings::Settings;
 use crate::util::clock;
+use crate::values::spelling::Remedies;
 
 pub use crate::data_dir::swap::check_finished;
 pub use rehearsal::rehearse;
@@ -80,7 +81,7 @@ pub async fn run(
 ) -> Result<Report, ServeError> {
     let path = store_dir(survivor);
     if !has_member(&path) {
-        crate::data_dir::validate(&path)?;
+        crate::data_dir::validate(&path, Remedies::FLAGS)?;
         return Err(rejected(&path, "it has no file IDENTITY; specify the --data-dir of a Keelson member"));
     }
     let mut locked = vec![(DirDisk::open(&path).map_err(|error| not_locked(&path, &error))?, path.clone())];

@@ -32,7 +32,7 @@ pub struct Remedies {
 }
 
 impl Remedies {
-    pub(crate) const FLAGS: Remedies = Remedies { import: Spelling::Flag, data_dir: Spelling::Flag };
+    pub const FLAGS: Remedies = Remedies { import: Spelling::Flag, data_dir: Spelling::Flag };
 
     /// The text that enables the import of etcd's data.
     pub(crate) fn import(self) -> String {

@@ -23,6 +23,7 @@ use crate::runtime::thread;
 use crate::settings::Settings;
 use crate::util::clock;
 use crate::util::flag::{Flag, FlagPole};
+use crate::values::spelling::Remedies;
 
 /// A start in progress.
 pub(super) struct Launch<'a> {
@@ -110,7 +111,7 @@ impl<'a> Launch<'a> {
     /// Classifies the directory. One without an identity counts as empty until it is locked, unless
     /// `--auto-join` is about to report that to the peers.
     async fn inspect(&mut self) -> Result<Directory, Halt> {
-        data_dir::validate(&self.settings.data_dir)?;
+        data_dir::validate(&self.settings.data_dir, Remedies::FLAGS)?;
         if !data_dir::has_member(&self.settings.data_dir) && self.auto_join.is_none() {
             return Ok(Directory::Empty);
         }

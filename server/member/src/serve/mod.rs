@@ -46,38 +46,39 @@ pub use member::open::RepairPort;
 pub use member::storage::{Host, Keeper, Urgency};
 pub use member::{Member, Port};
 
-const STOPPED_EARLY: &str = "the server was stopped during startup";
+/// What a server starts with. Only [`run`] sets more than the [`Settings`].
+pub struct StartOptions {
+    settings: Settings,
+    status_urls: Vec<ListenUrl>,
+    auto_join: Option<AutoJoin>,
+    switch: Option<Switch>,
+}
 
-/// A running embedded server.
+impl From<Settings> for StartOptions {
+    fn from(mut settings: Settings) -> StartOptions {
+        // The calling program may change its working directory later.
+        settings.data_dir = std::path::absolute(&settings.data_dir).unwrap_or(settings.data_dir);
+        StartOptions { settings, status_urls: Vec::new(), auto_join: None, switch: None }
+    }
+}
+
+/// A running server.
 #[derive(Debug)]
 pub struct Server {
     stop: FlagPole,
     home: std::thread::JoinHandle<Result<(), ServeError>>,
     addresses: Vec<SocketAddr>,
+    /// Gets a message once the member serves with a quorum, and is closed when the server ends.
+    has_joined: crossbeam_channel::Receiver<()>,
 }
 
 impl Server {
-    /// Starts a server; it is ready when this returns. Discovery, `--import-etcd-data`, `--auto-join` and the
-    /// status page are not part of the settings: they need [`run`].
+    /// Starts a server; it accepts clients when this returns.
     ///
     /// # Errors
     /// Any of [`ServeError`]; nothing is left running then.
-    pub fn start(settings: Settings) -> Result<Server, ServeError> {
-        // The calling program may change its working directory later.
-        let settings = Settings { data_dir: data_dir::absolute(&settings.data_dir)?, ..settings };
-        let started = notify::while_starting(|| Server::start_with(settings, Vec::new(), None, None))?;
-        let stopped = || ServeError::Config(STOPPED_EARLY.to_owned());
-        started.map(|(server, _)| server).ok_or_else(stopped)
-    }
-
-    /// Starts a server. Also returns a channel that gets a message once the member serves with a quorum, and
-    /// is closed when the server ends. `None` if a signal stopped the server before it accepted clients.
-    fn start_with(
-        mut settings: Settings,
-        status_urls: Vec<ListenUrl>,
-        mut auto_join: Option<AutoJoin>,
-        switch: Option<Switch>,
-    ) -> Result<Option<(Server, crossbeam_channel::Receiver<()>)>, ServeError> {
+    pub fn start(options: impl Into<StartOptions>) -> Result<Server, ServeError> {
+        let StartOptions { mut settings, status_urls, mut auto_join, switch } = options.into();
         let once = OneTime::take(&mut settings, auto_join.as_mut(), switch);
         let stop = FlagPole::new();
         let (listening, started) = crossbeam_channel::unbounded();
@@ -96,9 +97,9 @@ impl Server {
             })?
         };
         match started.recv() {
-            Ok(addresses) => Ok(Some((Server { stop, home, addresses }, has_joined))),
+            Ok(addresses) => Ok(Server { stop, home, addresses, has_joined }),
             // The server exited before it was ready.
-            Err(_) => join(home).map(|()| None),
+            Err(_) => join(home).and(Err(ServeError::StoppedEarly)),
         }
     }
 
@@ -153,18 +154,24 @@ pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
         first_start::describe(config, &mut settings);
         let traces = settings.traces.clone();
         let settings = Settings { release_memory, ..settings };
-        let started = Server::start_with(settings, config.listen_status_urls.clone(), auto_join, switch)?;
-        Ok((started.map(|(server, joined)| (server, joined.recv().is_ok())), traces))
+        let status_urls = config.listen_status_urls.clone();
+        let started = Server::start(StartOptions { settings, status_urls, auto_join, switch });
+        let started = match started {
+            Ok(server) => Some((server.has_joined.recv().is_ok(), server)),
+            Err(ServeError::StoppedEarly) => None,
+            Err(error) => return Err(error),
+        };
+        Ok((started, traces))
     })?;
     let ended = match server {
-        Some((server, has_quorum)) => {
+        Some((has_quorum, server)) => {
             if has_quorum {
                 notify::ready();
             }
             server.wait()
         }
         None => {
-            tracing::info!("{STOPPED_EARLY}");
+            tracing::info!("{}", ServeError::StoppedEarly);
             Ok(())
         }
     };

@@ -133,7 +133,7 @@ impl Life {
         println!("keep {keep}");
         let (newest, before) = (self.model.newest(), self.model.taken.len());
         let mut catalogue = Catalogue::open(&self.location()).unwrap();
-        catalogue.prune(keep).unwrap();
+        catalogue.prune(keep, None).unwrap();
         let (kept, had_quorum) = (catalogue.backups(), self.model.taken[before - 1].had_quorum);
         self.model.taken.retain(|taken| kept.iter().any(|it| it.made_ms == taken.backup.made_ms));
         assert_eq!(self.model.newest(), newest, "pruning has deleted the newest data");

@@ -179,7 +179,7 @@ impl Catalogue {
         Ok(())
     }
 
-    /// The backups that [`Catalogue::prune_before`] would remove after one more backup that is not stale.
+    /// The backups that [`Catalogue::prune`] would remove after one more backup that is not stale.
     #[must_use]
     pub(crate) fn expiring(&self, keep: usize, since_ms: Option<u64>) -> Vec<&Backup> {
         let (excess, protected) = (self.excess(keep.saturating_sub(1), since_ms), self.protected());
@@ -237,15 +237,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// [`BackupError::Folder`].
-    pub fn prune(&mut self, keep: usize) -> Result<usize> {
-        self.prune_before(keep, None)
-    }
-
-    /// As [`Catalogue::prune`], but also keeps all backups made at or after `since_ms`, stale or not.
-    ///
-    /// # Errors
-    /// [`BackupError::Folder`].
-    pub(crate) fn prune_before(&mut self, keep: usize, since_ms: Option<u64>) -> Result<usize> {
+    pub fn prune(&mut self, keep: usize, since_ms: Option<u64>) -> Result<usize> {
         let gone = self.thin(keep, since_ms)?;
         self.remove_unknown(is_removable)?;
         Ok(gone)
@@ -325,7 +317,7 @@ mod tests {
         }
         drop(catalogue);
         std::fs::copy(dir.path().join(old.name()), dir.path().join("copy.backup")).expect("copied");
-        assert_eq!(Catalogue::open(dir.path()).expect("it opens").prune(1).expect("it is pruned"), 2);
+        assert_eq!(Catalogue::open(dir.path()).expect("it opens").prune(1, None).expect("it is pruned"), 2);
         assert_eq!(Catalogue::open(dir.path()).expect("it opens").backups(), [new]);
     }
 

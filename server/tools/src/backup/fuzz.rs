@@ -66,7 +66,7 @@ pub(crate) fn check(input: &[u8]) -> bool {
     let Ok(newest) = catalogue.newest() else { return false };
     let is_intact = verifies && catalogue.check(newest, &mut |_| ()).is_ok();
     if prunes {
-        Catalogue::open(dir.path()).and_then(|mut catalogue| catalogue.prune(1)).expect("it is pruned");
+        Catalogue::open(dir.path()).and_then(|mut catalogue| catalogue.prune(1, None)).expect("it is pruned");
         let pruned = Catalogue::open_read_only(dir.path()).expect("it opens again");
         let stale = catalogue.stale_last().map(|(last, _)| last);
         assert!(pruned.backups().iter().eq([newest].into_iter().chain(stale)), "{pruned:?}");

@@ -37,8 +37,8 @@ mod view;
 mod write;
 
 pub use options::{Controllers, Options};
-pub use plan::Plan;
-pub(crate) use plan::{ApplyError, Phase};
+pub(crate) use plan::Phase;
+pub use plan::{ApplyError, Plan};
 pub use selection::Selection;
 pub use source::{Point, Source};
 pub use write::{ExpiredKeys, Outcome};

@@ -173,7 +173,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     }
     let mut text = format!("{}, {} copied\n{}", line(&backup), bytes(copied_bytes), stale_line(&catalogue));
     if let Some(keep) = prune_to {
-        catalogue.prune_before(keep, how.keep_since_ms).map_err(failed)?;
+        catalogue.prune(keep, how.keep_since_ms).map_err(failed)?;
         let gone = before + 1 - catalogue.backups().len();
         let _ = writeln!(text, "old backups removed: {gone}");
         for backup in catalogue.protected() {

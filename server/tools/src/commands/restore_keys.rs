@@ -104,7 +104,7 @@ pub(super) async fn run(
     let outcome = if flags.dry_run {
         plan.dry_run(expired_keys, &mut each).await.map_err(|error| Failure::failed(&error))
     } else {
-        let applied = plan.apply_until(expired_keys, &mut each, interrupted()).await;
+        let applied = plan.apply(expired_keys, &mut each, interrupted()).await;
         applied.map_err(|error| failure(&error, &with_point))
     };
     printer.finish();

@@ -286,7 +286,7 @@ pub(super) mod tests {
                 assert_eq!(is_accepted, catalogue.stale_last().is_none(), "{why}");
             }
             assert_eq!(catalogue.newest().unwrap().number, newest, "{why}");
-            catalogue.prune(keep).unwrap();
+            catalogue.prune(keep, None).unwrap();
             let catalogue = Catalogue::open_read_only(dir.path()).unwrap();
             assert_eq!(catalogue.newest().unwrap().number, newest, "{why}");
             assert_eq!(Vec::from_iter(catalogue.backups().iter().map(|it| it.number)), kept, "{why}");
@@ -358,7 +358,7 @@ pub(super) mod tests {
                 let mut catalogue = Catalogue::open(dir.path()).unwrap();
                 for (number, text) in (1..).zip(made.split(' ')) {
                     add_of_cluster(&mut catalogue, number, text, encrypts);
-                    catalogue.prune(1).unwrap();
+                    catalogue.prune(1, None).unwrap();
                 }
                 assert_eq!(catalogue.newest().unwrap().number, newest, "{why}");
                 assert_eq!(Vec::from_iter(catalogue.backups().iter().map(|it| it.number)), kept, "{why}");
@@ -375,7 +375,7 @@ pub(super) mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut catalogue = Catalogue::open(dir.path()).unwrap();
         (1..).zip("6 7 2ql 3ql 4ql 5ql".split(' ')).for_each(|it| catalogue.add(backup(it)).unwrap());
-        catalogue.prune_before(1, Some(4)).unwrap();
+        catalogue.prune(1, Some(4)).unwrap();
         assert_eq!(Vec::from_iter(catalogue.backups().iter().map(|it| it.number)), [2, 4, 5, 6]);
     }
 }

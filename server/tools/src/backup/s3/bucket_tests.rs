@@ -34,7 +34,7 @@ fn the_index_saves_requests_and_never_overrules_the_listing() {
     fake.state().objects.remove(&empty(4, 4, 1).name());
     fake.state().requests = 0;
     let mut catalogue = open(&fake, true);
-    assert_eq!(catalogue.prune(597).unwrap(), 3);
+    assert_eq!(catalogue.prune(597, None).unwrap(), 3);
     let requests = fake.state().requests;
     assert!(requests < 25, "{requests} requests");
     let gone = (1..=600).filter(|number| !fake.state().objects.contains_key(&table(*number).stored));
@@ -102,13 +102,13 @@ fn a_denied_entry_stops_no_backup_and_keeps_its_files() {
         let mut catalogue = open(&fake, true);
         assert!(catalogue.unreadable().next().unwrap().to_string().contains("AccessDenied"));
         catalogue.add(empty(4, 4, 1)).unwrap();
-        catalogue.prune(1).unwrap();
+        catalogue.prune(1, None).unwrap();
         drop(catalogue);
         assert!(fake.state().objects.contains_key(&empty(1, 1, 1).name()));
         assert!((1..=count).all(|number| fake.state().objects.contains_key(&table(number).stored)));
 
         fake.state().denied = None;
-        assert_eq!(open(&fake, true).prune(1).unwrap(), 1);
+        assert_eq!(open(&fake, true).prune(1, None).unwrap(), 1);
         assert_eq!(Vec::from_iter(fake.state().objects.keys()), [&empty(4, 4, 1).name()]);
     }
 }
@@ -137,7 +137,7 @@ fn a_lapsed_lock_is_renewed_unless_another_backup_has_run() {
         }
         // A failure is final.
         for _ in 0..2 {
-            assert_eq!(catalogue.prune(1).is_ok(), meanwhile == "nothing", "{meanwhile}");
+            assert_eq!(catalogue.prune(1, None).is_ok(), meanwhile == "nothing", "{meanwhile}");
         }
         drop(catalogue);
         assert_eq!(fake.state().objects.contains_key(&table(1).stored), meanwhile != "nothing");

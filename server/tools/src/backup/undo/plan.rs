@@ -42,7 +42,7 @@ pub(crate) enum Phase {
 /// Why a restore failed, and when.
 #[derive(Debug, thiserror::Error)]
 #[error("{error}")]
-pub(crate) struct ApplyError {
+pub struct ApplyError {
     /// The cause.
     pub(crate) error: BackupError,
     /// The phase in which it failed.
@@ -165,21 +165,13 @@ impl Plan {
 
     /// Writes the changes, owners first, and calls `each` after a key is written. Skips keys that have
     /// changed since they were read. Then verifies the Kubernetes objects: see [`Outcome::gone`] and
-    /// [`Outcome::restart_failure`].
+    /// [`Outcome::restart_failure`]. Once `interrupted` completes, stops and releases kube-controller-manager's
+    /// leader lease.
     ///
     /// # Errors
-    /// [`BackupError`] if there are [objections](Plan::objections), or the cluster rejects a write or is
-    /// unavailable for a minute. The reported changes stay.
-    pub async fn apply(self, expired_keys: ExpiredKeys, each: &mut dyn FnMut(&Change)) -> Result<Outcome> {
-        self.apply_until(expired_keys, each, std::future::pending()).await.map_err(|failed| failed.error)
-    }
-
-    /// Applies the plan like [`Plan::apply`], but once `interrupted` completes, stops and releases
-    /// kube-controller-manager's leader lease.
-    ///
-    /// # Errors
-    /// As [`Plan::apply`], and if it is interrupted.
-    pub(crate) async fn apply_until(
+    /// [`ApplyError`] if there are objections, the cluster rejects a write or is unavailable for a minute, or
+    /// it is interrupted. The reported changes stay.
+    pub async fn apply(
         mut self,
         expired_keys: ExpiredKeys,
         each: &mut dyn FnMut(&Change),
