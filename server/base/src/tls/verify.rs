@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use keelson_tls::verifier::{parse, verify_chain, verify_signature};
-use keelson_tls::x509::{Parsed, Rejection, Roots, SCHEMES};
+use keelson_tls::verifier::{parse, verify_chain};
+use keelson_tls::x509::{Parsed, Rejection, Roots};
 use parking_lot::Mutex;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -141,34 +141,6 @@ impl Check {
     }
 }
 
-/// Implements the rustls verifier methods that check handshake signatures, which prove that the remote side
-/// has its certificate's private key.
-macro_rules! verifies_signatures {
-    () => {
-        fn verify_tls12_signature(
-            &self,
-            message: &[u8],
-            certificate: &CertificateDer<'_>,
-            signed: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, Error> {
-            verify_signature(message, certificate, signed, false)
-        }
-
-        fn verify_tls13_signature(
-            &self,
-            message: &[u8],
-            certificate: &CertificateDer<'_>,
-            signed: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, Error> {
-            verify_signature(message, certificate, signed, true)
-        }
-
-        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            SCHEMES.to_vec()
-        }
-    };
-}
-
 impl ClientCertVerifier for Check {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &self.trust.hints
@@ -193,7 +165,7 @@ impl ClientCertVerifier for Check {
         Ok(ClientCertVerified::assertion())
     }
 
-    verifies_signatures!();
+    keelson_tls::verifies_signatures!();
 }
 
 impl ServerCertVerifier for Check {
@@ -209,5 +181,5 @@ impl ServerCertVerifier for Check {
         Ok(ServerCertVerified::assertion())
     }
 
-    verifies_signatures!();
+    keelson_tls::verifies_signatures!();
 }

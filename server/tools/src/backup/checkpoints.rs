@@ -6,7 +6,7 @@
 //! error, such as corruption.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, IoSlice};
+use std::io;
 use std::sync::Arc;
 
 use engine::check::FileVerifier;
@@ -181,15 +181,5 @@ impl File for Observed {
         self.file.len().inspect_err(|error| self.record(error))
     }
 
-    fn write_at(&self, _: u64, _: &[IoSlice<'_>]) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
-
-    fn set_len(&self, _: u64) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        Ok(())
-    }
+    super::storage::read_only!();
 }

@@ -6,7 +6,7 @@
 //! restored cluster. Both are therefore masked: see [`content_id`] and
 //! [`Backup::concealed`](super::Backup::concealed).
 
-use std::io::{self, BufReader, BufWriter, IoSlice, Read, Seek, SeekFrom, Write as _};
+use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write as _};
 use std::sync::Arc;
 
 use age::DecryptError;
@@ -130,21 +130,11 @@ impl File for Plaintext {
         Ok(false)
     }
 
-    fn write_at(&self, _: u64, _: &[IoSlice<'_>]) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        Ok(())
-    }
-
     fn len(&self) -> io::Result<u64> {
         Ok(self.len)
     }
 
-    fn set_len(&self, _: u64) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
+    super::storage::read_only!();
 }
 
 /// Adapts a file to the standard I/O traits, for the decryptor.

@@ -5,7 +5,7 @@
 //! each of its file reads to the member as a request.
 
 use std::collections::BTreeSet;
-use std::io::{self, IoSlice};
+use std::io;
 use std::sync::Arc;
 
 use engine::disk::File;
@@ -84,19 +84,9 @@ impl File for Remote {
         Ok(())
     }
 
-    fn write_at(&self, _: u64, _: &[IoSlice<'_>]) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        Ok(())
-    }
-
     fn len(&self) -> io::Result<u64> {
         Ok(self.len)
     }
 
-    fn set_len(&self, _: u64) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
+    super::storage::read_only!();
 }

@@ -13,6 +13,24 @@ use super::entry::Backup;
 use super::names::PART;
 use super::spool::Spool;
 
+/// Implements the methods of [`File`] that write, for a file that is only read.
+macro_rules! read_only {
+    () => {
+        fn write_at(&self, _: u64, _: &[io::IoSlice<'_>]) -> io::Result<()> {
+            Err(io::ErrorKind::ReadOnlyFilesystem.into())
+        }
+
+        fn set_len(&self, _: u64) -> io::Result<()> {
+            Err(io::ErrorKind::ReadOnlyFilesystem.into())
+        }
+
+        fn sync(&self) -> io::Result<()> {
+            Ok(())
+        }
+    };
+}
+pub(super) use read_only;
+
 /// The error kind for a storage service that failed. It does not mean that a file is missing or corrupt.
 pub(super) const UNAVAILABLE: io::ErrorKind = io::ErrorKind::NetworkDown;
 /// The error kind for a request that the storage rejected, although it may serve others.

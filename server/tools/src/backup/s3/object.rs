@@ -101,21 +101,11 @@ impl File for ReadOnly {
         Ok(())
     }
 
-    fn write_at(&self, _: u64, _: &[IoSlice<'_>]) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        Ok(())
-    }
-
     fn len(&self) -> io::Result<u64> {
         Ok(self.object.len)
     }
 
-    fn set_len(&self, _: u64) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
+    crate::backup::storage::read_only!();
 }
 
 struct Writer {
