@@ -13,7 +13,7 @@ use tokio::io::{AsyncWriteExt as _, DuplexStream};
 
 use super::Lane;
 use super::frame::Outgoing;
-use super::hello::{Hello, Known, Us};
+use super::hello::{Known, Us};
 use super::link::{Keeper, Link};
 use super::port::{ALIVE, CANCEL, HELLO, serve};
 use crate::types::{Connection, Dialer, HOME, codec};
@@ -30,12 +30,13 @@ pub(crate) type Message = (u8, Bytes);
 
 /// What member 1 sends to member 2: a hello and `requests`.
 pub fn requests(requests: &[Message]) -> Vec<u8> {
-    stream(Hello::new(&us(1), 2).encode(&["http://one:2380".to_owned()]), requests)
+    let urls = Arc::new(|| vec!["http://one:2380".to_owned()]);
+    stream(Us { urls, ..us(1) }.hello(2), requests)
 }
 
 /// What member 2 sends to member 1: a welcome and `responses`.
 pub fn responses(responses: &[Message]) -> Vec<u8> {
-    stream(us(2).judge(&Hello::new(&us(1), 2).encode(&[])).1, responses)
+    stream(us(2).judge(&us(1).hello(2)).1, responses)
 }
 
 /// Recomputes the checksum of every complete frame.
