@@ -4,7 +4,7 @@
 //! 1. [`util`]: wall time, a shutdown signal, redaction; [`errors`]: fatal errors; [`values`]: parsers of flag
 //!    values.
 //! 2. [`runtime`]: threads and executors; [`logging`]: log lines and traces.
-//! 3. [`net`]: outgoing connections; [`descriptors`]: the file descriptor budget for accepted connections;
+//! 3. `net`: outgoing connections; [`descriptors`]: the file descriptor budget for accepted connections;
 //!    [`data_dir`]: checks, creates and locks the data directory.
 //! 4. [`tls`]: certificates; [`protocol`]: messages, status codes and limits; [`bolt`]: etcd's database format.
 //! 5. [`auth`]: authentication; [`client`]: a client of etcd's API; [`discovery`]: finds the initial members.

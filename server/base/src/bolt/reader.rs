@@ -62,7 +62,7 @@ impl Reader {
     /// Opens a database in the first `len` bytes of `file`.
     ///
     /// # Errors
-    /// [`ReadError::Foreign`] if neither meta page is intact.
+    /// `ReadError::Foreign` if neither meta page is intact.
     pub fn open(file: Arc<dyn File>, len: u64) -> Result<Reader> {
         let first = Meta::read(&file, len, 0)?;
         // The second copy is on page 1. Other offsets hold users' values, which may look like a meta page:

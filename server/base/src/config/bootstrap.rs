@@ -21,7 +21,7 @@ impl Config {
     /// [`Identity::with_replication_factor`]. No name is resolved here; [`Settings::from_config`] does that.
     /// `resolver` compares the advertised URLs with the listed ones.
     ///
-    /// [`Settings::from_config`]: crate::serve::Settings::from_config
+    /// [`Settings::from_config`]: crate::settings::Settings::from_config
     ///
     /// # Errors
     /// [`ConfigError::Invalid`] if `--initial-cluster` does not name this member with exactly the URLs it advertises,

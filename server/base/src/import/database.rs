@@ -74,7 +74,7 @@ impl Database {
     /// Checks that `reader` has a supported etcd database.
     ///
     /// # Errors
-    /// [`ReadError::Foreign`] if it has other buckets than etcd's, or is of another version.
+    /// `ReadError::Foreign` if it has other buckets than etcd's, or is of another version.
     pub fn new(reader: Reader) -> Result<Database> {
         let names = reader.buckets()?;
         if names.iter().any(|name| !BUCKETS.iter().any(|known| known.as_bytes() == name)) {

@@ -1,7 +1,7 @@
 //! Formats a log event as one line.
 //!
 //! LAYOUT of a JSON line:
-//! `{"level":"info","ts":"2026-12-01T02:03:04.123456Z","caller":"server/src/serve.rs:12", "msg":"…",
+//! `{"level":"info","ts":"2026-12-01T02:03:04.123456Z","caller":"server/src/main.rs:12", "msg":"…",
 //! FIELDS}`. A console line has the time, level, caller and message separated by tabs, then the fields as
 //! JSON with spaces. Times are UTC with microseconds.
 

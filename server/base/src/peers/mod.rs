@@ -283,7 +283,7 @@ struct Told {
 
 /// Checks with the other members whether a member without data may start as configured. Returns its IDs and
 /// initial cluster configuration, which a joining member takes from its peers. A joining member retries for
-/// [`JOIN_RETRY_TIME`].
+/// `JOIN_RETRY_TIME`.
 ///
 /// # Errors
 /// The reason for the rejection, with etcd's message where etcd has one.

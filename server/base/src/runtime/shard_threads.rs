@@ -59,7 +59,7 @@ impl ShardThreads {
     /// core, up to `shards_max`.
     ///
     /// # Errors
-    /// [`ServeError::Thread`]; [`ServeError::Config`] if [`FORCED_SHARDS`] is invalid.
+    /// [`ServeError::Thread`]; [`ServeError::Config`] if `FORCED_SHARDS` is invalid.
     pub fn start(home: &Handle, shards_max: usize) -> Result<ShardThreads, ServeError> {
         let forced = forced_shards()?;
         let cores = forced.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));

@@ -2,9 +2,9 @@
 //! has keep etcd's names, and Keelson's own start with `keelson_`.
 //!
 //! * [`grpc`]: calls by method and code, counted where a call begins and ends.
-//! * [`clients`]: requests by the version of the client.
-//! * [`disk`]: how long syncs and flushes take, observed by the threads that do them.
-//! * [`store`]: the store's state, read at each scrape; `peers`: traffic between members.
+//! * `clients`: requests by the version of the client.
+//! * `disk`: how long syncs and flushes take, observed by the threads that do them.
+//! * `store`: the store's state, read at each scrape; `peers`: traffic between members.
 //! * `monitor`: lease grants and compactions, as the store applies them.
 //! * `admission`: requests by class, and quotas by prefix. `writes`: writes by Kubernetes resource.
 //!   `logging`: lost log lines.
@@ -15,7 +15,7 @@
 //!   the expiry times of certificates.
 //! * `engine`: the storage engine; `compression`: value compression; `versions`: the release and the cluster
 //!   version.
-//! * [`process`]: process statistics, read at each scrape. `family`: helpers for collectors.
+//! * `process`: process statistics, read at each scrape. `family`: helpers for collectors.
 //!
 //! etcd's metrics without an equivalent here are omitted. On the gRPC request path, counters are atomics that
 //! were resolved in advance, so an update needs no name lookup or lock. The exception is the counter by

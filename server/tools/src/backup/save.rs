@@ -47,7 +47,7 @@ pub struct SaveOptions {
     pub reinstates: bool,
     /// Adds the backup even without a quorum, or if the location may have newer data.
     pub allows_stale: bool,
-    /// Makes room before the copy: [thins](Catalogue::thin) the location to this many backups, if the running
+    /// Makes room before the copy: thins the location to this many backups, if the running
     /// cluster is known by then to belong there. They stay deleted if the copy fails. Must not be combined
     /// with `reinstates`: until that backup is stored, its own history would be thinned first.
     pub thin_to: Option<NonZeroUsize>,

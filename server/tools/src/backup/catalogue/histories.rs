@@ -132,7 +132,7 @@ impl Catalogue {
         (all, tips)
     }
 
-    /// The backup with the newest data: the last one that is not [stale](Standing::is_stale).
+    /// The backup with the newest data: the last one that is not stale.
     ///
     /// # Errors
     /// [`BackupError::NotThere`] if there is none; [`BackupError::Damaged`] or [`BackupError::Folder`] if one
