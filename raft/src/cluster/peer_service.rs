@@ -1,5 +1,6 @@
 //! Serves the connections of other members: passes each request, by its kind, to the part that handles it.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -31,6 +32,9 @@ use crate::types::policy::Method;
 use crate::types::{Boxed, Connection, Counters, boxed, codec};
 use crate::watch::{Requester, Sources};
 
+/// Number of different rejections that are not logged again. Several peers may retry in turn.
+const REJECTIONS_MAX: usize = 16;
+
 /// Dispatches peer requests to their handlers.
 pub(crate) struct PeerService {
     pub(crate) links: Arc<Links>,
@@ -51,8 +55,8 @@ pub(crate) struct PeerService {
     pub(crate) histories: HistorySessions,
     pub(crate) activity: Arc<Activity>,
     pub(crate) counters: Arc<Counters>,
-    /// The reason for the last rejection that was logged.
-    pub(crate) last_rejection: Mutex<String>,
+    /// The reasons of the last rejections that were logged, at most [`REJECTIONS_MAX`].
+    pub(crate) rejections: Mutex<VecDeque<String>>,
 }
 
 impl PeerService {
@@ -231,13 +235,14 @@ impl PeerService {
         }
     }
 
-    /// Counts a rejection, and logs it unless it repeats the last one.
+    /// Counts a rejection, and logs it unless it repeats a recent one.
     fn reject(&self, reason: String) {
         Counters::add(&self.counters.peer_refusals, 1);
-        let mut last = self.last_rejection.lock();
-        if *last != reason {
+        let mut logged = self.rejections.lock();
+        if !logged.contains(&reason) {
             tracing::warn!(reason, "rejected peer connection");
-            *last = reason;
+            logged.truncate(REJECTIONS_MAX - 1);
+            logged.push_front(reason);
         }
     }
 }

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use super::router::Router;
 use crate::consensus::{Group, GroupSet};
 use crate::local::{StoreConfig, Versions};
-use crate::replica::AppliedState;
+use crate::replica::{AppliedState, Availability};
 use crate::transport::{Lane, Links, kinds};
 use crate::types::{Error, FormatVersion, Internal, Result, codec};
 
@@ -39,6 +39,7 @@ pub(crate) struct VersionRaiser {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) versions: Arc<Versions>,
     pub(crate) applied: Arc<AppliedState>,
+    pub(crate) availability: Arc<Availability>,
     pub(crate) groups: Arc<GroupSet>,
     pub(crate) links: Arc<Links>,
     pub(crate) router: Arc<Router>,
@@ -92,12 +93,8 @@ impl VersionRaiser {
 
     async fn log_changes(&self) {
         while tokio::time::timeout(WAIT_LOG_INTERVAL, self.versions.until_supported()).await.is_err() {
-            if let Some(leader) = self.groups.home.leader() {
-                tracing::warn!(
-                    leader = %format_args!("{leader:x}"),
-                    required = FormatVersion::OLDEST.number(),
-                    "waiting for the leader to raise the cluster version; upgrade the leader, or start all members"
-                );
+            if let Err(error) = self.availability.check_version() {
+                tracing::warn!(%error, "waiting for the cluster version to be raised");
             }
         }
         let mut cluster = self.versions.subscribe();

@@ -22,7 +22,7 @@ impl Store {
     /// keys in this member's replica set only, without yielding; see [`Store::all_ranges`].
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] for all but root; [`Error::Storage`].
+    /// [`crate::Error::PermissionDenied`] for all but root; [`crate::Error::Storage`].
     pub fn ranges(&self) -> Result<Vec<OwnedRange>> {
         self.check_root()?;
         let ranges: Vec<_> = self.parts.applied.ranges().all().collect();
@@ -34,8 +34,8 @@ impl Store {
     /// [`Store::sets`].
     ///
     /// # Errors
-    /// Those of [`Error`] about ranges and groups; [`Error::Timeout`] if a group has no leader;
-    /// [`Error::LeaderChanged`] if the outcome is unknown.
+    /// Those of [`Error`] about ranges and groups; [`crate::Error::Timeout`] if a group has no leader;
+    /// [`crate::Error::LeaderChanged`] if the outcome is unknown.
     pub async fn range_change(&self, change: RangeChange) -> Result<At<Vec<OwnedRange>>> {
         self.check_root()?;
         if let RangeChange::Move { key, to } = &change {
@@ -157,7 +157,7 @@ impl Store {
     /// from the group's ID. For the home group, use [`Store::move_leader`].
     ///
     /// # Errors
-    /// [`Error::GroupNotFound`], [`Error::MemberNotFound`], [`Error::LeaderChanged`] if the outcome is
+    /// [`crate::Error::GroupNotFound`], [`crate::Error::MemberNotFound`], [`crate::Error::LeaderChanged`] if the outcome is
     /// unknown.
     pub async fn group_lead(&self, group: u32, member: u64) -> Result<()> {
         self.check_root()?;
@@ -168,8 +168,8 @@ impl Store {
     /// a leader, or after the request timeout.
     ///
     /// # Errors
-    /// [`Error::Unhealthy`] if a member is unavailable, joining or leaving; [`Error::TooManyGroups`];
-    /// [`Error::LeaderChanged`] if the outcome is unknown.
+    /// [`crate::Error::Unhealthy`] if a member is unavailable, joining or leaving; [`crate::Error::TooManyGroups`];
+    /// [`crate::Error::LeaderChanged`] if the outcome is unknown.
     pub async fn group_add(&self) -> Result<u32> {
         self.check_root()?;
         Ok(self.until_group_is_led(self.submit(Command::GroupAdd).await?.answer).await)
@@ -202,9 +202,9 @@ impl Store {
     /// harmless.
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] for all but root;
-    /// [`Error::HomeGroupRequired`]; [`Error::GroupNotFound`] if there never was such a group;
-    /// [`Error::GroupPinned`]; [`Error::LeaderChanged`] if the outcome is unknown.
+    /// [`crate::Error::PermissionDenied`] for all but root;
+    /// [`crate::Error::HomeGroupRequired`]; [`crate::Error::GroupNotFound`] if there never was such a group;
+    /// [`crate::Error::GroupPinned`]; [`crate::Error::LeaderChanged`] if the outcome is unknown.
     pub async fn group_retire(&self, group: u32) -> Result<()> {
         self.group_retire_boxed(group).await
     }
@@ -230,7 +230,7 @@ impl Store {
     /// [`Store::groups`] lists only the draining ones.
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] for all but root.
+    /// [`crate::Error::PermissionDenied`] for all but root.
     pub fn group_retirements(&self) -> Result<BTreeMap<u32, RetirementStage>> {
         self.check_root()?;
         Ok(self.parts.applied.retirements().into())

@@ -177,6 +177,10 @@ impl Base {
         compression.set_dictionaries(&stored.home.dictionaries, &engine)?;
         let tail = Arc::new(Tail::new(stored.home.revision));
         let awaits_bump = !config.identity.bump_above.is_empty() && stored.home.members.is_empty();
+        let availability = Arc::new(Availability::new(awaits_bump));
+        if !stored.home.members.is_empty() {
+            availability.note_version(stored.home.cluster_version);
+        }
         let state = StateWriter::new(stored.home, config.member.id, config.identity.origin.members.clone());
         let applied = Arc::clone(state.reader());
         let usage = Arc::new(Usage::default());
@@ -199,7 +203,7 @@ impl Base {
             flushes: Arc::new(Flushes::new(flushed(HOME))),
             proposals: Arc::new(Proposals::new(counters.clone())),
             leadership: Arc::default(),
-            availability: Arc::new(Availability::new(awaits_bump)),
+            availability,
             holds: Arc::default(),
             corrupt: Arc::default(),
             met,
@@ -443,7 +447,7 @@ impl Base {
             histories: HistorySessions::new(paths.remote.clone(), new_pacer.clone()),
             space: SpaceReader::new(paths.remote.clone(), new_pacer),
             counters: self.counters.clone(),
-            last_rejection: Mutex::default(),
+            rejections: Mutex::default(),
         }
     }
 
@@ -453,6 +457,7 @@ impl Base {
             disk: Arc::clone(self.engine.disk()),
             versions: self.versions.clone(),
             applied: self.applied.clone(),
+            availability: self.availability.clone(),
             groups: paths.groups.clone(),
             links: self.links.clone(),
             router: paths.router.clone(),

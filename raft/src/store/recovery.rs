@@ -22,9 +22,11 @@ impl Store {
     /// Whether this member can serve every kind of request, given a leader.
     ///
     /// # Errors
-    /// [`Error::Unconfirmed`], [`Error::DiskFull`], [`Error::FilesMissing`], [`Error::Forming`].
+    /// [`Error::Unconfirmed`], [`Error::VersionTooLow`], [`Error::DiskFull`], [`Error::FilesMissing`],
+    /// [`Error::Forming`].
     pub fn check_available(&self) -> Result<()> {
         self.check_recovered()?;
+        self.parts.availability.check_version()?;
         self.parts.availability.check_replicating()?;
         self.parts.availability.check_durable()
     }

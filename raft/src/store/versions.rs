@@ -35,10 +35,12 @@ impl Store {
     /// release may run at a lower one, and would evaluate a command by that version's rules.
     ///
     /// # Errors
-    /// [`Error::NoLeader`] after the request timeout.
+    /// After half the request timeout, [`Error::VersionTooLow`], or in a new cluster [`Error::NoLeader`].
     pub(super) fn until_version_is_supported(&self) -> Boxed<'_, Result<()>> {
-        let raised = tokio::time::timeout(self.request_timeout(), self.parts.versions.until_supported());
-        boxed(async move { raised.await.map_err(|_| Error::NoLeader) })
+        let raised = tokio::time::timeout(self.request_timeout() / 2, self.parts.versions.until_supported());
+        boxed(async move {
+            raised.await.or_else(|_| self.parts.availability.check_version().and(Err(Error::NoLeader)))
+        })
     }
 
     /// The build that this member announces to its peers.

@@ -244,6 +244,17 @@ async fn an_old_directory_is_marked_at_its_start_and_a_majority_raises_the_versi
 }
 
 #[test]
+fn an_old_directory_on_a_full_disk_is_rejected_with_the_remedy() {
+    let (disk, mut identity) = (MemoryDisk::new(), serde_json::to_value(config().identity).unwrap());
+    identity["format"] = 8.into();
+    raft::sealed_json::store(&disk, "IDENTITY", &identity).unwrap();
+    disk.set_room(0);
+    let error = raft_base::local::Versions::open(&disk, &Build::default()).unwrap_err().to_string();
+    assert!(error.contains("too full to record format version 9"), "{error}");
+    assert_eq!(marked(&disk).number(), 8);
+}
+
+#[test]
 fn a_directory_of_a_later_release_is_rejected_by_name() {
     let disk = MemoryDisk::new();
     let later = NEWEST.number() + 1;

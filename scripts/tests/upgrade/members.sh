@@ -140,8 +140,7 @@ begin_layout() {
   VOTERS=(1 2 3) LAYOUT_FLAG=--raft-groups=$LAYOUT
   if has_sets; then VOTERS+=(4 5 6) LAYOUT_FLAG=--replication-factor=3; fi
   echo "${#VOTERS[@]} members, $LAYOUT_FLAG"
-  DIR=$WORK/layout-$LAYOUT
-  mkdir "$DIR"
+  DIR=$(mktemp -d "$WORK/layout-$LAYOUT.XXX")
   : >"$DIR/acknowledged"
 }
 end_layout() { # OUTCOME

@@ -4,7 +4,7 @@
 # otherwise a rollback must still work. It does so for each number of raft groups, and then for six members in two replica sets.
 # In each roll, leadership passes between the two binaries in both directions.
 # On the way, learners copy the compacted store and must serve the voters' data: a new binary from old members, an old binary from
-# new members under the hold, and a new binary from new members without it.
+# new members under the hold, and a new binary from new members without it. Last, one member is upgraded below the oldest supported version.
 #
 #   [RELEASE=09fabe97 | OLD=path] [NEW=path] [PORT=15000] [RAFT_GROUPS="1 3"] [TWO_SETS=1] scripts/tests/upgrade/roll.sh
 #
@@ -133,4 +133,23 @@ for LAYOUT in $LAYOUTS; do
   progress
   end_layout "$outcome"
 done
+
+# Member 3 is down, so an old leader cannot raise the version. The new member must not keep the old one from writing to any group.
+echo "a new member at cluster version 8"
+LAYOUT=3
+begin_layout
+for member in 1 2 3; do start "$member" "$OLD" 8; done
+for member in 1 2 3; do ready "$member"; done
+for member in 1 2 3; do stop "$member" TERM; done
+start 2 "$OLD" 0
+start 1 "$NEW" 0
+ready 2
+for _ in $(seq 50); do
+  for prefix in "${PREFIXES[@]}"; do await "a put through member 2" post 2 kv/put "{\"key\":\"$prefix\"}"; done
+  sleep 0.2
+done
+if get 1 /readyz >/dev/null; then is_at 1 9 >/dev/null || fail "member 1 is ready below version 9"; else echo "  it waits"; fi
+start 3 "$OLD" 0
+ready 1
+all_at 9
 echo "passed"

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
-use futures_util::stream::{self, BoxStream, StreamExt as _};
+use futures_util::stream::{BoxStream, StreamExt as _};
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
 use server_base::client::ClientOptions;
+use server_base::protocol::checkpoints::{IS_CONFIRMED, IS_INTACT, VERIFIES};
 use server_base::protocol::pb::keelsonpb as pb;
 use server_base::protocol::pb::mock::backups_server::{Backups, BackupsServer};
 use server_tools::backup::{Catalogue, SaveOptions, save_cluster};
@@ -17,7 +18,7 @@ use crate::common::{connect, soon};
 
 const DATA: &[u8] = b"overwritten";
 
-/// Lists one file, and sends [`DATA`] for it.
+/// Lists one file, and sends [`DATA`] for it. It confirms neither the file nor a quorum.
 struct Mock(pb::CheckpointFile);
 
 #[tonic::async_trait]
@@ -29,10 +30,18 @@ impl Backups for Mock {
         request: Request<Streaming<pb::CheckpointRequest>>,
     ) -> Result<Response<Self::CheckpointStream>, Status> {
         let list = pb::CheckpointResponse { files: vec![self.0.clone()], ..Default::default() };
-        let crc = crc32fast::hash(DATA);
-        let file = pb::CheckpointResponse { data: DATA.into(), ends: true, crc, ..Default::default() };
-        let responses = request.into_inner().zip(stream::iter([list, file]));
-        Ok(Response::new(responses.map(|(_, response)| Ok(response)).boxed()))
+        let respond = move |request: Result<pb::CheckpointRequest, Status>| {
+            let data = match request?.file {
+                file if file.is_empty() => return Ok(list.clone()),
+                file if file.ends_with(IS_CONFIRMED) || file.ends_with(IS_INTACT) => &[0],
+                _ => DATA,
+            };
+            let crc = crc32fast::hash(data);
+            Ok(pb::CheckpointResponse { data: data.into(), ends: true, crc, ..Default::default() })
+        };
+        let mut response = Response::new(request.into_inner().map(respond).boxed());
+        response.metadata_mut().insert(VERIFIES, 1.into());
+        Ok(response)
     }
 }
 

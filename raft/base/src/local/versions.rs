@@ -69,7 +69,14 @@ impl Versions {
         let versions = Versions::load(disk, build)?;
         if let Some(identity) = Identity::load(disk)? {
             // Also if it is marked already: the last process may have ended before its mark was durable.
-            versions.mark(disk, &identity, identity.format_version().max(FormatVersion::OLDEST))?;
+            let version = identity.format_version().max(FormatVersion::OLDEST);
+            versions.mark(disk, &identity, version).map_err(|error| match error {
+                Error::NoSpace => Error::Storage(format!(
+                    "{}: the disk is too full to record format version {version}; free some space, and start again",
+                    identity::FILE
+                )),
+                error => error,
+            })?;
         }
         Ok(versions)
     }
@@ -175,7 +182,7 @@ impl Versions {
     }
 
     /// Describes why this member (`me`) cannot run beside `peer`; `None` if it can, or they have not been in
-    /// contact. The text is logged on both sides.
+    /// contact. The text is also sent to a peer that dials.
     pub fn conflict(&self, me: u64, peer: u64) -> Option<String> {
         let announced = self.peers.lock().get(&peer)?.clone();
         if is_too_old(announced.as_ref()) {
@@ -193,8 +200,9 @@ impl Versions {
             ((_, max), (min, _)) if max < min => (me, max, min),
             _ => return None,
         };
+        let by = if self.cluster() < needed && older == peer { "this release" } else { "the cluster" };
         Some(format!(
-            "member {older:x} supports cluster versions up to {max}, but the cluster requires {needed}; upgrade that member, or \
+            "member {older:x} supports cluster versions up to {max}, but {by} requires {needed}; upgrade that member, or \
              remove its --max-cluster-version"
         ))
     }

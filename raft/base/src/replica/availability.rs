@@ -22,7 +22,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::sync_times::SyncTimer;
-use crate::types::{Error, Result};
+use crate::types::{Error, FormatVersion, Result};
 
 /// Whether a member replicates its groups, depending on whether its disk is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +57,7 @@ pub struct Availability {
     is_unconfirmed: AtomicBool,
     awaits_bump: AtomicBool,
     is_forming: AtomicBool,
+    is_version_too_low: AtomicBool,
     lacks_files: AtomicBool,
     /// Whether the member lags the majority, as determined by `cluster::lag`.
     pub is_left_behind: AtomicBool,
@@ -90,6 +91,22 @@ impl Availability {
     pub fn check_recovered(&self) -> Result<()> {
         let waits = self.is_unconfirmed.load(Ordering::Acquire) || self.awaits_bump.load(Ordering::Acquire);
         if waits { Err(Error::Unconfirmed) } else { Ok(()) }
+    }
+
+    /// Notes the cluster version of a state that has members. A new cluster has neither before its first leader.
+    pub fn note_version(&self, version: FormatVersion) {
+        let is_too_low = version < FormatVersion::OLDEST;
+        if self.is_version_too_low.swap(is_too_low, Ordering::AcqRel) != is_too_low {
+            self.changes.send_replace(());
+        }
+    }
+
+    /// Checks that the member does not wait for a raise of the cluster version.
+    ///
+    /// # Errors
+    /// [`Error::VersionTooLow`].
+    pub fn check_version(&self) -> Result<()> {
+        if self.is_version_too_low.load(Ordering::Acquire) { Err(Error::VersionTooLow) } else { Ok(()) }
     }
 
     /// Checks that the member has not withdrawn from replication.

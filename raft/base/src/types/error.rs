@@ -274,6 +274,12 @@ pub enum Error {
          `etcdctl snapshot save` before you stop it"
     )]
     FilesMissing,
+    /// The cluster is at a version below the oldest that this member runs at.
+    #[error(
+        "cluster version is below 9, at which this member serves; start a majority of members on this release, or all on 0.1.6 or later \
+         without a lower --max-cluster-version"
+    )]
+    VersionTooLow,
 }
 
 impl From<engine::Error> for Error {

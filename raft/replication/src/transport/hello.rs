@@ -448,7 +448,7 @@ mod tests {
         for (release, max, want) in [
             ("0.1.4", 8_u32, Some(way)),
             ("0.1.5", 9, Some(way)),
-            ("0.1.6", 8, Some("supports cluster versions up to 8, but the cluster requires 9")),
+            ("0.1.6", 8, Some("supports cluster versions up to 8, but this release requires 9")),
             ("0.1.6", 9, None),
             ("0.1.10", 9, None),
         ] {

@@ -54,7 +54,8 @@ pub(crate) struct Details {
 /// The reasons against a member as a leader, the most serious first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Handicap {
-    /// The member is stopping, its disk is stalled, or it reaches no majority of its set.
+    /// The member is stopping or waits for a higher cluster version, its disk is stalled, or it reaches no
+    /// majority of its set.
     pub(crate) cannot_lead: bool,
     /// The member receives nothing from the home leader, so its group's writes would get no revisions.
     pub(crate) lacks_home: bool,
@@ -201,7 +202,8 @@ impl ReachabilityProbe {
             let voters = self.applied.voters_of(placement.own_set);
             handicap.cannot_lead = !is_majority(&(&voters - &missed), &voters);
         }
-        handicap.cannot_lead |= self.is_stopping.load(Ordering::Relaxed);
+        handicap.cannot_lead |=
+            self.is_stopping.load(Ordering::Relaxed) || self.availability.check_version().is_err();
         // Also not from the last assessment, or a tiebreaker would be given groups just after its start.
         handicap.is_tiebreaker = self.tiebreakers().members.contains(&self.links.us.member_id);
         Reachability::new(handicap, missed.len(), self.applied.index())

@@ -29,18 +29,23 @@ impl Evaluator for GroupEvaluator {
     }
 
     async fn begin(&mut self, term: u64) -> Result<()> {
+        let (election, mut group) = (Duration::from_millis(self.io.config.election_ms), self.group.clone());
+        // A home leader of the previous release may stay at a lower cluster version. Until this leader has a
+        // fence, leader placement can give the group to another member.
+        tokio::select! {
+            biased;
+            () = self.io.to_home.links.us.versions.until_supported() => {}
+            lost = group.until_not_leader(term) => return Err(lost),
+            () = self.inbox.keep_dropping_abandoned(election) => {}
+        }
         let last = self.io.progress.committed.borrow().order;
         self.order = last.fence(term, self.order);
-        let election = Duration::from_millis(self.io.config.election_ms);
         let mut fence = self.group.propose(term, fence_batch(&self.header(0), None)).await?;
         let (order, mut numbered) = (self.order, self.io.progress.numbered.subscribe());
-        let (group, versions) = (self.group.clone(), &self.io.to_home.links.us.versions);
         let is_numbered = async {
             fence.applied().await?;
             // The sender lives as long as `self`.
             let _ = numbered.wait_for(|(place, _)| place.order.term >= term && place.order >= order).await;
-            // A home leader of the previous release assigns revisions at a lower cluster version too.
-            versions.until_supported().await;
             Ok::<_, Error>(())
         };
         tokio::select! {

@@ -102,7 +102,8 @@ pub fn answer(error: &Error) -> (Code, Cow<'static, str>) {
         | Error::DiskFull
         | Error::SetUnavailable(_)
         | Error::Forming
-        | Error::FilesMissing => {
+        | Error::FilesMissing
+        | Error::VersionTooLow => {
             return (Code::Unavailable, Cow::Owned(format!("keelson: {error}")));
         }
         Error::HomeGroupRequired | Error::GroupDraining | Error::GroupPinned(_) | Error::SetChange(_) => {

@@ -20,10 +20,11 @@ async fn so_do_two_sets() {
     }
 }
 
-#[test]
-fn a_directory_is_marked_without_a_quorum_and_only_by_a_start() {
+#[tokio::test]
+async fn a_directory_is_marked_without_a_quorum_and_only_by_a_start() {
     let fixture = Fixture::unpack("30f283f4", "three-groups");
-    let (before, start) = (fixture.files(&["m1"]), flags(1, ([127, 0, 0, 1], port()).into()));
+    let address = ([127, 0, 0, 1], port()).into();
+    let (before, start) = (fixture.files(&["m1"]), flags(1, address));
     for (words, succeeds) in [
         ("check m1", true),
         ("inspect m1", true),
@@ -35,7 +36,9 @@ fn a_directory_is_marked_without_a_quorum_and_only_by_a_start() {
         assert!(fixture.files(&["m1"]) == before, "{words}");
     }
     let (process, lines) = Running::begin(&mut fixture.command(&start));
-    lines.find("failed to reach peer");
+    lines.find("ready to serve client requests");
+    let ready = page(address, "GET", "/readyz").await;
+    assert!(ready.status == 503 && ready.text.contains("cluster version is below 9"), "{}", ready.text);
     drop(process);
     assert_eq!(fixture.inspect("m1")["identity"]["format_version"], 9);
 }

@@ -88,6 +88,7 @@ impl Publisher {
         }
         if effects.members {
             state.publish_members();
+            self.availability.note_version(state.reader().cluster_version());
         }
         self.count(entries, &effects);
         if effects.compacted.is_some() {
