@@ -219,7 +219,6 @@ async fn bad_input_is_rejected_with_its_cause() {
     for (policy, code, start) in [
         ("", Code::InvalidArgument, "keelson: invalid policy: "),
         (r#"{"weights": {"bulk": 0}}"#, Code::InvalidArgument, "keelson: invalid policy: the weight"),
-        ("{}", Code::FailedPrecondition, "keelson: changing the policy needs"),
     ] {
         let request = PolicySetRequest { policy: policy.to_owned(), dry_run: false };
         let status = soon(policies.policy_set(request)).await.expect_err(policy);

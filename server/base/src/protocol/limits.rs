@@ -1,4 +1,4 @@
-//! Limits on client requests that etcd does not have. `docs/reference/limits.md` lists them with all others.
+//! Limits on client requests that etcd does not have. `docs/reference/limits.md` lists them.
 //!
 //! INVARIANT: limits on stored state are checked where a request is admitted, never when an entry is applied
 //! or data is imported. Data that exceeds them still opens, and can be used and deleted.

@@ -217,7 +217,7 @@ impl<'a> Launch<'a> {
             last_write = report.last_write,
             revision = report.revision,
             old_store = %report.old_store.display(),
-            "recovered the cluster; any later write is lost, clients must list again, and users of locks and elections must restart"
+            "recovered the cluster; any later write is lost, clients must list again, and their sessions end at the next renewal"
         );
         if report.is_bump_unreliable {
             tracing::warn!(

@@ -21,7 +21,7 @@ its usual flags.
 
   keelson recover --data-dir /var/lib/keelson
 
-The new cluster rejects all old members. Its clients must list again, and those that use locks or elections must restart. The old
+The new cluster rejects all old members. Its clients must list again, and their sessions end at the next renewal. The old
 store is kept in a subdirectory, before-recovery-N. If the command is interrupted, run it again.
 
   keelson recover --data-dir /var/lib/keelson --rehearse-into /var/tmp/rehearsal
