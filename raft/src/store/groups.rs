@@ -34,7 +34,7 @@ impl Store {
     /// [`Store::sets`].
     ///
     /// # Errors
-    /// Those of [`Error`] about ranges and groups; [`crate::Error::Timeout`] if a group has no leader;
+    /// Those of [`crate::Error`] about ranges and groups; [`crate::Error::Timeout`] if a group has no leader;
     /// [`crate::Error::LeaderChanged`] if the outcome is unknown.
     pub async fn range_change(&self, change: RangeChange) -> Result<At<Vec<OwnedRange>>> {
         self.check_root()?;
