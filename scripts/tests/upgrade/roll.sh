@@ -148,7 +148,11 @@ for _ in $(seq 50); do
   for prefix in "${PREFIXES[@]}"; do await "a put through member 2" post 2 kv/put "{\"key\":\"$prefix\"}"; done
   sleep 0.2
 done
-if get 1 /readyz >/dev/null; then is_at 1 9 >/dev/null || fail "member 1 is ready below version 9"; else echo "  it waits"; fi
+if is_at 1 9 >/dev/null; then
+  echo "  it has won the election, and raised the version"
+else
+  curl -s --noproxy '*' -m 10 "$(client 1)/readyz" | grep -o "cluster version is below 9" | sed 's/^/  /' || fail "member 1 does not say that it waits"
+fi
 start 3 "$OLD" 0
 ready 1
 all_at 9

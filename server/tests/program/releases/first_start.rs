@@ -36,9 +36,8 @@ async fn a_directory_is_marked_without_a_quorum_and_only_by_a_start() {
         assert!(fixture.files(&["m1"]) == before, "{words}");
     }
     let (process, lines) = Running::begin(&mut fixture.command(&start));
-    lines.find("ready to serve client requests");
-    let ready = page(address, "GET", "/readyz").await;
-    assert!(ready.status == 503 && ready.text.contains("cluster version is below 9"), "{}", ready.text);
+    lines.find("cluster version is below 9");
+    assert_eq!(page(address, "GET", "/readyz").await.status, 503);
     drop(process);
     assert_eq!(fixture.inspect("m1")["identity"]["format_version"], 9);
 }
