@@ -6,8 +6,8 @@
 //! not only the newest.
 //!
 //! A request arrives in the step that sends it, at any time or never. Votes and acknowledgements count for as
-//! long as their receiver runs. Copy and swap are one step; `copy` is a separate model of the copy. Changes of
-//! membership, purges and the parsing of corrupt files are left out.
+//! long as their receiver runs. Copy and swap are one step; `copy` is a separate model of the copy, and
+//! `deletion` of the images that a large deletion leaves. Changes of membership, purges and the parsing of corrupt files are left out.
 //!
 //! READING ORDER: `world`: the state and the faults. `raft`: elections and replication. `rebuild`, `discard`:
 //! the rules. `checker`: the invariants. `run`: seeded histories. `tests`: those, and scripts of the races
@@ -15,6 +15,7 @@
 
 mod checker;
 mod copy;
+mod deletion;
 mod discard;
 mod raft;
 mod rebuild;

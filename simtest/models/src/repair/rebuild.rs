@@ -45,9 +45,8 @@ impl World {
     pub(super) fn rebuild(
         &mut self,
         n: usize,
-        image: usize,
-        tail: usize,
-        omitted: usize,
+        (image, older): (usize, usize),
+        (tail, omitted): (usize, usize),
     ) -> Result<(), Violation> {
         if self.members[n].is_running() {
             return Ok(());
@@ -58,16 +57,17 @@ impl World {
         let (old, own) = (&self.members[n], self.inventory(n));
         let source = |peer| if peer == n && !old.has_diverged { Some(&own) } else { old.survey.latest(peer) };
         let Some((image, tail)) = source(image).zip(source(tail)) else { return Ok(()) };
+        let state = &image.state[..image.state.len().saturating_sub(older)];
         let log = &tail.log[..tail.log.len().saturating_sub(omitted)];
         let is_supplied = |index| self.members.iter().any(|member| member.supplies(&log[..index]));
         let is_overridden =
-            self.has(Bug::ImageOverridesReach) && image.state.iter().zip(&own.log).any(|(a, b)| a != b);
-        let is_allowed = log.starts_with(&image.state)
+            self.has(Bug::ImageOverridesReach) && state.iter().zip(&own.log).any(|(a, b)| a != b);
+        let is_allowed = log.starts_with(state)
             && (1..=log.len()).all(is_supplied)
             && (is_overridden || self.may_end_at(n, &own, last(log)));
         let Some((term, vote)) = self.new_vote(n, &own).filter(|_| is_allowed) else { return Ok(()) };
 
-        let (log, state, keeps_for) = (log.to_vec(), image.state.clone(), old.keeps_for.clone());
+        let (log, state, keeps_for) = (log.to_vec(), state.to_vec(), old.keeps_for.clone());
         let mut new = Member { term, vote, log, state, keeps_for, ..Member::default() };
         if self.has(Bug::ResumesLeadership) && self.checker.leaders.contains(&(term, n)) {
             new.role = Role::Leader(vec![0; self.members.len()]);

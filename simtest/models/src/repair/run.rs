@@ -64,6 +64,7 @@ fn action(world: &World, n: usize, has_promises: bool, rng: &mut Rng) -> Option<
         (Role::Stopped, _) => Step::Rebuild {
             member: n,
             image: rng.usize(..count),
+            older: rng.usize(..5).saturating_sub(2),
             tail: rng.usize(..count),
             omitted: rng.usize(..4).saturating_sub(1),
         },

@@ -67,7 +67,7 @@ fn one_round_misses_a_commit_during_the_survey() {
         &[Campaign(0), RequestVote(0, 1), RequestVote(0, 2), Append(0, 1), ForgetTail(1, 0)],
         &[Survey(1, 2), Survey(1, 3), Survey(1, 4)],
         &[Append(0, 2), Stop(0), Survey(1, 0)],
-        &[Rebuild { member: 1, image: 2, tail: 2, omitted: 0 }],
+        &[Rebuild { member: 1, image: 2, older: 0, tail: 2, omitted: 0 }],
     ];
     assert_needed(Bug::SingleRound, 5, &script, CommitLost);
 }
@@ -78,7 +78,7 @@ fn one_round_misses_an_election_during_the_survey() {
         &[Campaign(0), RequestVote(0, 1), ForgetVote(1)],
         &[Survey(1, 2), Survey(1, 3), Survey(1, 4)],
         &[RequestVote(0, 2), Append(0, 2), ForgetVote(0), ForgetTail(0, 0), Survey(1, 0)],
-        &[Rebuild { member: 1, image: 2, tail: 2, omitted: 0 }],
+        &[Rebuild { member: 1, image: 2, older: 0, tail: 2, omitted: 0 }],
     ];
     assert_needed(Bug::SingleRound, 5, &script, TwoLeaders);
 }
@@ -88,7 +88,7 @@ fn the_image_of_a_diverged_peer_does_not_void_later_commits() {
     let script: [&[Step]; 3] = [
         &[Campaign(0), RequestVote(0, 1), Append(0, 1), Tear(1)],
         &[Campaign(1), RequestVote(1, 2), Append(1, 2)],
-        &[Stop(2), Survey(2, 0), Rebuild { member: 2, image: 0, tail: 0, omitted: 0 }],
+        &[Stop(2), Survey(2, 0), Rebuild { member: 2, image: 0, older: 0, tail: 0, omitted: 0 }],
     ];
     assert_needed(Bug::ImageOverridesReach, 3, &script, CommitLost);
 }

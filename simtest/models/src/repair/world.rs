@@ -94,10 +94,11 @@ pub(super) enum Step {
     Tear(usize),
     Stop(usize),
     Survey(usize, usize),
-    /// Takes the state of `image`, and the log of `tail` without its last `omitted` entries.
+    /// Takes the state of `image` as it was `older` entries ago, and the log of `tail` without its last `omitted` entries.
     Rebuild {
         member: usize,
         image: usize,
+        older: usize,
         tail: usize,
         omitted: usize,
     },
@@ -143,7 +144,9 @@ impl World {
             Step::Tear(n) => self.tear(n),
             Step::Stop(n) => self.stop(n),
             Step::Survey(n, peer) => self.survey(n, peer),
-            Step::Rebuild { member, image, tail, omitted } => self.rebuild(member, image, tail, omitted)?,
+            Step::Rebuild { member, image, older, tail, omitted } => {
+                self.rebuild(member, (image, older), (tail, omitted))?
+            }
             Step::RequestConsent(n, peer) => self.request_consent(n, peer),
             Step::RequestPromise(n, peer) => self.request_promise(n, peer),
             Step::ReleasePromise(n, peer) => self.release_promise(n, peer),
