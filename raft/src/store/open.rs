@@ -18,8 +18,8 @@ use crate::cluster::{
     ReachabilityProbe, Router, RouterInputs, SpaceMonitor, VersionRaiser, end_retired_groups,
 };
 use crate::consensus::{
-    Awaited, Committer, Confirmer, GroupSet, LogCosts, LogReads, Majority, Memberships, Outputs, Publisher,
-    RaftService, Starter, Startup, StoredState, start_groups, with_seed,
+    Awaited, Committer, Confirmer, DeletionStart, GroupSet, LogCosts, LogReads, Majority, Memberships,
+    Outputs, Publisher, RaftService, Starter, Startup, StoredState, start_groups, with_seed,
 };
 use crate::leader::{Inbox, Precompression, Queue};
 use crate::local::{MemberFiles, Met, StoreConfig, Versions};
@@ -121,6 +121,7 @@ struct Base {
     applied: Arc<AppliedState>,
     other_groups: Arc<OtherGroups>,
     memberships: Arc<Memberships>,
+    deletion_start: Arc<DeletionStart>,
     compression: Arc<ValueCompression>,
     tail: Arc<Tail>,
     usage: Arc<Usage>,
@@ -217,6 +218,7 @@ impl Base {
             applied,
             other_groups,
             memberships,
+            deletion_start: Arc::default(),
             compression,
             tail,
             usage,
@@ -257,6 +259,7 @@ impl Base {
         let outputs = Outputs {
             state,
             memberships: self.memberships.clone(),
+            deletion_start: self.deletion_start.clone(),
             proposals: self.proposals.clone(),
             versions: self.versions.clone(),
             publisher: Publisher {
@@ -428,6 +431,7 @@ impl Base {
                 engine: self.engine.clone(),
                 applied: self.applied.clone(),
                 memberships: self.memberships.clone(),
+                deletion_start: self.deletion_start.clone(),
                 groups: paths.groups.clone(),
                 holds: self.holds.clone(),
                 costs: Arc::new(LogCosts::new(

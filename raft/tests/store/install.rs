@@ -53,7 +53,7 @@ pub(crate) async fn forgotten(cluster: &Cluster) {
 }
 
 /// Three members, their leader, and a stopped one that has given up its store for being too far behind.
-async fn left_behind() -> (Cluster, u64, u64) {
+pub(crate) async fn left_behind() -> (Cluster, u64, u64) {
     let mut cluster = start(3).await;
     let [leader, away, _] = cluster.roles().await;
     cluster.kill(away).await;

@@ -14,6 +14,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::{Server, bytes, compare, delete, events, next, put, silent, txn, wait_while};
+use crate::install::left_behind;
 
 async fn fill(server: &Server, prefix: &str, keys: usize) {
     server.fill((0..keys).map(|n| format!("{prefix}{n:03}")), "v").await;
@@ -249,6 +250,39 @@ async fn a_backup_between_parts_without_a_quorum_names_the_offline_one() {
     let flushed = tokio::time::timeout(Duration::from_secs(30), cluster.store(leader).flush()).await;
     let error = flushed.expect("it does not hang").expect_err("no part can be flushed");
     assert!(error.to_string().contains("--from-data-dir"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_store_that_is_left_can_be_copied_between_parts() {
+    for restarts in [false, true] {
+        let (mut cluster, leader, behind) = left_behind().await;
+        fill(cluster.server(leader), "d", 400).await;
+        let store = cluster.store(leader).clone();
+        let (deleter, compactor) = (store.clone(), store.clone());
+        let before = store.status().raft_applied_index;
+        tokio::spawn(async move { deleter.delete_range(delete("d", "e")).await });
+        until_parts(&store, before, 2).await;
+        let compaction = tokio::spawn(async move { compactor.compact(compactor.revision()).await });
+        let beside = cluster.server(leader).put("x", "beside").await;
+        until_parts(&store, before, 10).await;
+        assert!(!compaction.is_finished(), "it waits for the deletion");
+        drop(store);
+
+        // The third member stays down, so that the rebuild is the only way to a quorum.
+        cluster.kill(6 - leader - behind).await;
+        if restarts {
+            cluster.kill(leader).await;
+            cluster.open(leader).await;
+        }
+        let copied = tokio::time::timeout(Duration::from_secs(60), cluster.copy_to(behind)).await;
+        copied.expect("the copy does not wait for the deletion's end");
+        cluster.serve(behind).await;
+        let written = cluster.server(behind).get("x", 0).await.expect("it was acknowledged");
+        assert_eq!(written.mod_revision, beside, "restarts: {restarts}");
+        cluster.store(behind).delete_range(delete("d", "e")).await.expect("delete");
+        assert_eq!(count(cluster.store(behind), "d", "e", beside).await, 400, "restarts: {restarts}");
+        assert_eq!(count(cluster.store(behind), "d", "e", 0).await, 0, "restarts: {restarts}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

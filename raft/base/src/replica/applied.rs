@@ -107,18 +107,12 @@ impl AppliedState {
 
     /// Calls `read` at a moment when the engine's index matches the state; nothing is applied until it
     /// returns.
-    ///
-    /// # Errors
-    /// [`Error::NoLeader`] during a large deletion, whose parts no copy of the index would include.
-    pub async fn read_consistent<T>(&self, read: impl FnOnce(&HomeState) -> T) -> Result<T> {
+    pub async fn read_consistent<T>(&self, read: impl FnOnce(&HomeState) -> T) -> T {
         loop {
             let index = {
                 let state = self.state.lock();
-                if state.parts.is_some() {
-                    return Err(Error::NoLeader);
-                }
                 if state.index == self.index() {
-                    return Ok(read(&state));
+                    return read(&state);
                 }
                 state.index
             };

@@ -6,7 +6,7 @@
 //! * `log_store`: openraft's log on [`engine::log::Log`], with group commit ([`Committer`]) and disk reads outside the home shard
 //!   ([`LogReads`]).
 //! * `machine`: openraft's state machines. `snapshots`: the positions that stand for raft snapshots. `memberships`: raft's
-//!   membership of each group, as applied.
+//!   membership of each group, as applied. `deletion_start`: the state that peers copy during a large deletion.
 //! * `wire`, `network`: the encoding and the sending of openraft's messages. `notices`: when commit notices are sent.
 //!   `reversions`: followers that lost entries. `leading`: which heartbeats are repeated.
 //! * `group`: one running group. `group_set`: all groups of a member. `confirm`: read index, one round for all waiting reads.
@@ -18,6 +18,7 @@
 mod births;
 mod clock;
 mod confirm;
+mod deletion_start;
 mod discarded;
 mod formats;
 pub mod fuzz;
@@ -45,6 +46,7 @@ mod watch;
 mod wire;
 
 pub use confirm::{Confirmation, Confirmer};
+pub use deletion_start::DeletionStart;
 pub use group::{
     Configuration, Group, Progress, Proposed, RaftService, Retention, Standing, Starter, lacks,
     unless_deposed, with_seed,

@@ -16,7 +16,7 @@ use super::io::Io;
 use super::plan::{Reach, has_reached};
 use super::search::search;
 use super::{Location, Piece, Want, rows};
-use crate::consensus::{GroupSet, LogCosts, Memberships, StoredState};
+use crate::consensus::{DeletionStart, GroupSet, LogCosts, Memberships, StoredState};
 use crate::local::{Keeping, Met};
 use crate::replica::{AppliedState, CorruptFiles, DiskReads, Holds, Indexes, Lifecycle, Replacement};
 use crate::state::HomeState;
@@ -34,6 +34,7 @@ pub(crate) struct ImageSource {
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) memberships: Arc<Memberships>,
+    pub(crate) deletion_start: Arc<DeletionStart>,
     pub(crate) groups: Arc<GroupSet>,
     pub(crate) holds: Arc<Holds>,
     pub(crate) corrupt: Arc<CorruptFiles>,
@@ -174,7 +175,7 @@ impl ImageSource {
         let applying = async {
             loop {
                 let index = self.applied.index();
-                if self.applied.read_consistent(|home| has_reached(home, reach)).await == Ok(true) {
+                if self.applied.read_consistent(|home| has_reached(home, reach)).await {
                     return;
                 }
                 self.applied.until_index(index + 1).await;
@@ -206,14 +207,21 @@ impl ImageSource {
         self.lifecycle.replacement().is_some_and(|it| it.has_diverged)
     }
 
-    /// The applied state, and the matching snapshot of the index.
+    /// The newest applied state that has no unfinished deletion, and the matching snapshot of the index.
     async fn state(&self) -> Result<(StoredState, Image)> {
         if self.has_diverged() {
             return Err(Error::NoLeader);
         }
-        let read = |home: &HomeState| (self.memberships.stored_with(home.clone()), self.engine.image());
+        let read = |home: &HomeState| {
+            let state = match home.parts {
+                None => self.memberships.stored_with(home.clone()),
+                // A leader of 0.1.6 may have compacted between the parts.
+                Some(_) => self.deletion_start.state().filter(|it| it.home.compacted == home.compacted)?,
+            };
+            Some((state, self.engine.image()))
+        };
         let read = tokio::time::timeout(APPLY_TIMEOUT, self.applied.read_consistent(read)).await;
-        let (state, image) = read.map_err(|_| Error::NoLeader)??;
+        let (state, image) = read.ok().flatten().ok_or(Error::NoLeader)?;
         // A member whose state is behind its tables has no image yet.
         // If it is only behind their compaction revision, its history may need dictionaries that are dropped.
         let home = &state.home;

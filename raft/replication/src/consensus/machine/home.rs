@@ -26,6 +26,7 @@ use sorted::VecMap;
 use super::other_log::OtherLog;
 use super::publish::{Gathered, Publisher};
 use crate::consensus::births::{Births, Prepared};
+use crate::consensus::deletion_start::{DeletionStart, is_part};
 use crate::consensus::group::Starter;
 use crate::consensus::log_store::Committer;
 use crate::consensus::memberships::Memberships;
@@ -44,6 +45,7 @@ const GATHERED_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub struct Outputs {
     pub state: StateWriter,
     pub memberships: Arc<Memberships>,
+    pub deletion_start: Arc<DeletionStart>,
     pub proposals: Arc<Proposals>,
     pub versions: Arc<Versions>,
     pub publisher: Publisher,
@@ -239,10 +241,15 @@ impl Home {
     ) -> io::Result<()> {
         let at = batch.at.expect("an entry read from the log knows its place");
         let mut state = self.out.state.lock();
+        let before = (state.parts.is_none() && is_part(&batch.body))
+            .then(|| self.out.memberships.stored_with(state.clone()));
         let header = state
             .apply((term, index), batch.body, at, gathered.want_events, &mut gathered.effects)
             .map_err(|malformed| malformed_entry(HOME, index, malformed))?;
         let Some(header) = header else { return Ok(()) };
+        if before.is_some() || gathered.effects.parts.is_some() && state.parts.is_none() {
+            self.out.deletion_start.set(before);
+        }
         let order = Order { term: header.fence_term, generation: header.fence_gen, seq: header.seq };
         if let Some(proposed) = self.out.proposals.take(order) {
             assert_eq!(

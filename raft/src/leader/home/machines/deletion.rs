@@ -7,7 +7,8 @@
 //!
 //! BLOCKING. The keys that the deletion reads and writes must not change until its end. So writes of these
 //! keys wait, as do all revocations and any other large deletion. Reads see the earlier state. While the end
-//! is in flight, nothing is evaluated.
+//! is in flight, nothing is evaluated. Compactions wait too, so that a peer can copy the state before the first part
+//! (see [`crate::consensus::DeletionStart`]).
 //!
 //! A transaction that only deletes a range is handled in the same way; writes of the keys that it compared
 //! wait as well.
@@ -132,11 +133,11 @@ impl LargeDeletion {
         }
     }
 
-    /// Whether `command` must wait for this deletion even before it is evaluated: any lease revocation, or a
-    /// renewal of the lease being revoked.
+    /// Whether `command` must wait for this deletion even before it is evaluated: any compaction or lease revocation,
+    /// or a renewal of the lease being revoked.
     pub(crate) fn delays(&self, command: &Command) -> bool {
         match command {
-            Command::LeaseRevoke(_) => true,
+            Command::Compact(_) | Command::LeaseRevoke(_) => true,
             // Its response would promise time to a lease that is ending.
             Command::LeaseRenew(id) => matches!(self.keys, Keys::OfLease(ending) if ending == *id),
             _ => false,
