@@ -19,7 +19,8 @@ git fetch --quiet origin HEAD
 export GIT_INDEX_FILE=$copy/.git/planted-index
 git read-tree FETCH_HEAD
 library=keelson-engine/src/lib.rs
-blob=$(git show ":$library" | cat - "$patches/switch.rs" | git hash-object -w --stdin)
+names="const PLANTED_BUGS: &[&str] = &[$(basename -s .patch "$patches"/*.patch | sed 's/.*/"&",/')];"
+blob=$({ git show ":$library" && cat "$patches/switch.rs" && echo "$names"; } | git hash-object -w --stdin)
 git update-index --cacheinfo "100644,$blob,$library"
 for patch in "$patches"/*.patch; do git apply --cached "$patch"; done
 tree=$(git write-tree)

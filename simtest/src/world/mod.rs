@@ -338,7 +338,7 @@ impl Access {
 }
 
 /// The end of a fault.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 enum End {
     DiskTimes(usize),
     Delays,
@@ -738,9 +738,11 @@ impl World {
     fn end(&mut self, end: End) {
         self.trace.event("fault", format_args!("end of {end:?}"));
         match end {
+            End::Cut(links) => self.set_cuts(&links, false),
+            // Faults of one kind that overlap last until the last of them ends.
+            end if self.ends.values().any(|later| *later == end) => {}
             End::DiskTimes(at) => self.members[at].set_disk_times(self.usual.1),
             End::Delays => self.network.set_delays(self.usual.0),
-            End::Cut(links) => self.set_cuts(&links, false),
             End::Full(at) => self.members[at].disk.set_room(None),
             End::Rot(at) => {
                 let is_alone = self.members.len() == 1;
