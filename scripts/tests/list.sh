@@ -121,6 +121,7 @@ define hosts/delayed-syncs 'build cargo' "keelson-load delays a server's syncs, 
   cargo test --workspace --bin keelson-load both_kinds_of_sync_succeed_no_sooner_than_the_delay -- --ignored
 define hosts/memory-limit "$loaded root memory-cgroup" 'A member limited to 512 MiB survives bursts of large puts'
 define hosts/name-lookups 'static-binaries myhostname root ip curl jq readelf' "The released binaries survive the host's NSS modules"
+define hosts/three-with-tls "$member etcdctl openssl" "cluster.md's example of three hosts with TLS, on loopback addresses"
 
 define instructions 'build cargo jq valgrind gungraun-runner' 'The hot paths stay within 2 % of their recorded instruction counts' \
   scripts/instructions.sh

@@ -6,40 +6,13 @@
 # env: BIN (default target/release) has keelson; PEERS (default ~/.cache/keelson-peers) has bin/etcdctl. Needs age-keygen, curl and jq, and
 # the manual's ports on loopback: 23791 to 23793 and 23801 to 23803.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
-. "$(dirname "$0")/../../lib.sh"
-[ $# = 0 ] || usage
-cd "$ROOT"
-PATH=$(realpath "${BIN:-target/release}"):$PEERS/bin:$PATH
-# The manual uses this name for the binary itself.
-unset BIN
+# shellcheck source=scripts/tests/examples.sh
+. "$(dirname "$0")/../examples.sh"
 need "see the top of this script" keelson etcdctl age-keygen curl jq
-fail() { echo "FAILED: $*" >&2; exit 1; }
 for port in 2379{1,2,3} 2380{1,2,3}; do
   if grep -qE "^ *[0-9]+: [0-9A-F]+:$(printf %04X "$port") [0-9A-F:]+ 0A" /proc/net/tcp*; then fail "port $port is in use"; fi
 done
-TMPDIR=$(mktemp -d)
-export TMPDIR
-finish() {
-  mapfile -t members < <(jobs -p)
-  stop_processes KILL "${members[@]}"
-  rm -rf "$TMPDIR"
-}
-trap finish EXIT
 
-# examples PAGE FIRST END [SED]: runs the page's shell blocks from the heading FIRST up to the heading END, edited by SED.
-examples() {
-  local code
-  code=$(awk -v first="## $2" -v end="## $3" '
-    $0 == first { is_wanted = 1 }
-    $0 == end { has_ended = 1; exit }
-    /^ *```/ { is_code = $1 == "```sh"; next }
-    is_wanted && is_code
-    END { exit !has_ended }' "$ROOT/docs/operate/$1" | sed "${4:-}")
-  [ -n "$code" ] || fail "$1 has no example under \"$2\""
-  echo "== $1: $2"
-  eval "$code"
-}
 # expect_colour VALUE: on each of three members.
 expect_colour() {
   local n
