@@ -27,18 +27,7 @@ const TEXT: &str = concat!(
 );
 
 /// Structures that occur in no fixture; only their offsets are checked.
-const NOT_IN_FIXTURES: [&str; 10] = [
-    "Log end summary",
-    "Summary group",
-    "Summary term",
-    "Checkpoint truncation",
-    "COMMITTED",
-    "KEPT",
-    "Added run",
-    "Run header",
-    "Run footer",
-    "Run block",
-];
+const NOT_IN_FIXTURES: [&str; 3] = ["Checkpoint truncation", "Added run", "Run header"];
 
 #[test]
 fn the_pages_decode_a_single_member() {
