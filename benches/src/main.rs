@@ -7,14 +7,14 @@
 //! [`watch`] (fan-out), [`beside`] (puts beside background work), [`kube`] (a cluster),
 //! [`launch`] (server processes), [`rounds`] (kill -9 and the checker),
 //! [`life`] (procedures and faults in sequence), [`compare`] (etcd and Keelson in turn), [`scale_out`] (3, 6 and 9 members),
-//! [`stalls`] (operations on a million keys), [`commands`] (each subcommand put together).
+//! [`stalls`] (operations on a million keys), [`files`].
 
 mod beside;
 mod cli;
 mod client;
 mod clock;
-mod commands;
 mod compare;
+mod files;
 mod kube;
 mod launch;
 mod life;
@@ -55,7 +55,7 @@ fn run(command: cli::Command) -> Result<bool, Failure> {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         tokio::select! {
-            done = commands::run(command) => done,
+            done = cli::run(command) => done,
             _ = terminate.recv() => Err(Failure::Transport("terminated".to_owned())),
             _ = interrupt.recv() => Err(Failure::Transport("interrupted".to_owned())),
         }

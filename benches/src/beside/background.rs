@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use prost::Message;
 
+use crate::cli::BesideArgs;
 use crate::client::fields::watch_answer;
 use crate::client::stream::watch;
 use crate::client::wire::{self, WatchCreateRequest, frame, path, prefix_end};
-use crate::client::{Connection, Endpoint, Failure, head_revision};
+use crate::client::{Connection, Failure, head_revision};
 use crate::clock;
 use crate::load::driver::{self, Limit, Plan};
 use crate::load::payload::{Keys, Values, slot_random};
@@ -57,41 +58,6 @@ pub(crate) enum Kind {
     Nothing,
 }
 
-impl Kind {
-    /// This kind's name on the command line.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Kind::Lease => "lease",
-            Kind::Delete => "delete",
-            Kind::CatchUp => "catch-up",
-            Kind::List => "list",
-            Kind::Stream => "stream",
-            Kind::Compact => "compact",
-            Kind::Defragment => "defragment",
-            Kind::Snapshot => "snapshot",
-            Kind::Checkpoint => "checkpoint",
-            Kind::Nothing => "nothing",
-        }
-    }
-
-    /// The default for `--amount`.
-    pub(crate) fn amount_default(self) -> u64 {
-        if self == Kind::CatchUp { 500_000 } else { 100_000 }
-    }
-}
-
-/// The kind and size of the background work.
-#[derive(Debug, Clone)]
-pub(crate) struct Amount {
-    pub(crate) kind: Kind,
-    /// The number of keys, or of changes for the kinds that need a history.
-    pub(crate) amount: u64,
-    /// The number of steps, for the kinds that consume their prepared data.
-    pub(crate) pieces: u32,
-    pub(crate) value_bytes: usize,
-    pub(crate) seed: u64,
-}
-
 /// One step of background work.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Piece {
@@ -114,21 +80,15 @@ pub(crate) struct Background {
     endless: bool,
 }
 
-async fn write(
-    endpoint: &Endpoint,
-    amount: &Amount,
-    prefix: &str,
-    keys: u64,
-    lease: i64,
-) -> Result<(), Failure> {
+async fn write(args: &BesideArgs, prefix: &str, keys: u64, lease: i64) -> Result<(), Failure> {
     let keys = Keys::new(prefix, KEY_BYTES, keys)?;
     let limit = Limit::Operations(keys.count.div_ceil(KEYS_PER_TXN));
-    let plan = Plan { endpoint: endpoint.clone(), connections: 2, calls: 4, limit, rate: None };
-    let (values, next) = (Values::new(amount.value_bytes, amount.seed), Rc::new(Cell::new(0)));
+    let plan = Plan { endpoint: args.load.endpoint.clone(), connections: 2, calls: 4, limit, rate: None };
+    let (values, next) = (Values::new(args.background_value_size, args.load.seed), Rc::new(Cell::new(0)));
     let make = |slot| Fill {
         keys: keys.clone(),
         values: values.clone(),
-        random: slot_random(amount.seed, slot),
+        random: slot_random(args.load.seed, slot),
         keys_per_txn: KEYS_PER_TXN,
         is_scattered: false,
         lease,
@@ -147,54 +107,55 @@ async fn write(
 ///
 /// # Errors
 /// If a request fails.
-pub(crate) async fn prepare(endpoint: &Endpoint, amount: &Amount) -> Result<Background, Failure> {
+pub(crate) async fn prepare(args: &BesideArgs) -> Result<Background, Failure> {
+    let (endpoint, amount) = (&args.load.endpoint, args.amount());
     let mut connection = Connection::open(endpoint).await?;
     let before = head_revision(endpoint).await?;
     let all = format!("{PREFIX}keys/");
     let history = async || {
-        let mut left = amount.amount;
+        let mut left = amount;
         while left > 0 {
             let keys = left.min(HISTORY_KEYS);
-            write(endpoint, amount, &all, keys, 0).await?;
+            write(args, &all, keys, 0).await?;
             left -= keys;
         }
         head_revision(endpoint).await
     };
-    let (pieces, endless) = match amount.kind {
+    let (pieces, endless) = match args.background {
         Kind::Nothing => (vec![Piece::Nothing], true),
         Kind::Lease => {
             let mut pieces = Vec::new();
-            for number in 0..amount.pieces {
+            for number in 0..args.pieces {
                 let request = frame(&wire::LeaseGrantRequest { id: 0, ttl_seconds: TTL_SECONDS });
                 let answer = connection.unary(path::LEASE_GRANT, request).await?;
                 let lease = wire::LeaseGrantResponse::decode(answer)?.id;
-                write(endpoint, amount, &format!("{PREFIX}lease{number}/"), amount.amount, lease).await?;
+                write(args, &format!("{PREFIX}lease{number}/"), amount, lease).await?;
                 pieces.push(Piece::Revoke { lease });
             }
             (pieces, false)
         }
         Kind::Delete => {
             let mut pieces = Vec::new();
-            for number in 0..amount.pieces {
+            for number in 0..args.pieces {
                 let prefix = format!("{PREFIX}delete{number}/");
-                write(endpoint, amount, &prefix, amount.amount, 0).await?;
+                write(args, &prefix, amount, 0).await?;
                 pieces.push(Piece::Delete { prefix });
             }
             (pieces, false)
         }
         Kind::CatchUp => {
             history().await?;
-            (vec![Piece::CatchUp { from: before + 1, changes: amount.amount }], true)
+            (vec![Piece::CatchUp { from: before + 1, changes: amount }], true)
         }
         Kind::Compact => {
             let span = history().await? - before;
-            let steps = i64::from(amount.pieces);
+            let steps = i64::from(args.pieces);
             let piece = |step| Piece::Compact { revision: before + span * step / steps };
             ((1..=steps).rev().map(piece).collect(), false)
         }
         Kind::List | Kind::Stream | Kind::Defragment | Kind::Snapshot | Kind::Checkpoint => {
-            write(endpoint, amount, &all, amount.amount, 0).await?;
-            let piece = match amount.kind {
+            write(args, &all, amount, 0).await?;
+            let piece = match args.background {
                 Kind::List => Piece::Read { path: path::RANGE },
                 Kind::Stream => Piece::Read { path: path::RANGE_STREAM },
                 Kind::Snapshot => Piece::Snapshot,

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use clap::ValueEnum as _;
 use serde::Serialize;
 
-use super::background::Amount;
 use super::spans::{BESIDE, BETWEEN, IDLE};
+use crate::cli::BesideArgs;
 use crate::load::driver::{Plan, Tally};
 use crate::load::process::Used;
 use crate::load::report::{Kind, Server, cpu_us_per};
@@ -16,7 +17,7 @@ pub(crate) struct Report {
     /// The name of the subcommand.
     pub(crate) load: &'static str,
     /// The kind of background work.
-    pub(crate) background: &'static str,
+    pub(crate) background: String,
     /// The number of keys or changes that the background work covers.
     pub(crate) amount: u64,
     /// The duration of each step of background work.
@@ -49,7 +50,7 @@ pub(crate) struct Report {
 
 impl Report {
     pub(crate) fn new(
-        amount: &Amount,
+        args: &BesideArgs,
         plan: &Plan,
         tally: &Tally,
         piece_seconds: Vec<f64>,
@@ -61,8 +62,13 @@ impl Report {
         let operations = tally.latency.len();
         Report {
             load: "beside",
-            background: amount.kind.name(),
-            amount: amount.amount,
+            background: args
+                .background
+                .to_possible_value()
+                .expect("no value is skipped")
+                .get_name()
+                .to_owned(),
+            amount: args.amount(),
             piece_seconds,
             rate: plan.rate,
             operations,

@@ -2,22 +2,28 @@
 
 #![allow(clippy::disallowed_methods, reason = "a load tool runs in real time")]
 
-use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::background::{Amount, Background, prepare};
+use super::background::{Background, prepare};
 use super::report::Report;
 use super::spans::Spans;
+use crate::cli::BesideArgs;
 use crate::client::wire::Framer;
 use crate::client::{Connection, Endpoint, Failure};
 use crate::clock;
 use crate::load::driver::{self, Limit, Plan};
-use crate::load::payload::{Keys, Values, slot_random};
-use crate::load::process::{Meter, Processes};
+use crate::load::payload::slot_random;
+use crate::load::process::Meter;
 use crate::load::work::{Put, Work};
 
+/// Puts a second when --rate is not given.
+const RATE_DEFAULT: f64 = 2000.0;
+/// Length of each window when --seconds is not given.
+const WINDOW_DEFAULT: Duration = Duration::from_secs(10);
+/// The minimum number of concurrent calls, over all connections.
+const SLOTS_MIN: usize = 64;
 /// How long puts run before the idle window starts.
 const WARM_UP: Duration = Duration::from_secs(1);
 /// The pause after the preparation, so that the server's follow-up work ends before the idle window.
@@ -26,21 +32,6 @@ const SETTLE: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(200);
 /// The interval at which the background thread is polled for completion.
 const GLANCE: Duration = Duration::from_millis(5);
-
-/// The parameters of a run.
-#[derive(Debug, Clone)]
-pub(crate) struct Options {
-    /// The plan for the puts. The length of the windows overrides its limit.
-    pub(crate) puts: Plan,
-    /// Length of each window.
-    pub(crate) window: Duration,
-    pub(crate) amount: Amount,
-    pub(crate) keys: Keys,
-    pub(crate) values: Values,
-    /// Seed of keys and values.
-    pub(crate) seed: u64,
-    pub(crate) server_pid: Option<Processes>,
-}
 
 /// A put that is classified by whether background work was running.
 struct WatchedPut {
@@ -93,23 +84,31 @@ fn start(
 ///
 /// # Errors
 /// [`Failure`] if the preparation or the background work fails. Failed puts are counted in the report.
-pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
-    let endpoint = &options.puts.endpoint;
-    let background = prepare(endpoint, &options.amount).await?;
-    let whole = WARM_UP + options.window * 2;
-    let plan = Plan { limit: Limit::Time(whole), ..options.puts.clone() };
+pub(crate) async fn run(args: &BesideArgs) -> Result<Report, Failure> {
+    let (load, endpoint) = (&args.load, &args.load.endpoint);
+    let (keys, values) = (load.keys()?, load.values());
+    let background = prepare(args).await?;
+    let window = load.seconds.map_or(WINDOW_DEFAULT, Duration::from_secs_f64);
+    let whole = WARM_UP + window * 2;
+    let plan = Plan {
+        endpoint: endpoint.clone(),
+        connections: load.connections.into(),
+        // With fewer concurrent calls, puts would queue in this process instead of in the server.
+        calls: usize::from(load.calls).max(SLOTS_MIN.div_ceil(load.connections.into())),
+        limit: Limit::Time(whole),
+        rate: Some(load.rate.unwrap_or(RATE_DEFAULT)),
+    };
     let connections = driver::connect(&plan).await?;
     tokio::time::sleep(SETTLE).await;
 
-    let meter = Meter::start(options.server_pid.as_ref())?;
-    let spans = Arc::new(Spans::new(clock::now(), WARM_UP, options.window));
+    let meter = Meter::start(load.server_pid.as_ref())?;
+    let spans = Arc::new(Spans::new(clock::now(), WARM_UP, window));
     let thread = start(Arc::clone(&spans), endpoint.clone(), background, whole)?;
-    let values = Rc::new(options.values.clone());
     let make = |slot| WatchedPut {
         put: Put {
-            keys: options.keys.clone(),
-            values: (*values).clone(),
-            random: slot_random(options.seed, slot),
+            keys: keys.clone(),
+            values: values.clone(),
+            random: slot_random(load.seed, slot),
             lease: 0,
             framer: Framer::default(),
         },
@@ -122,5 +121,5 @@ pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
     let used = meter.stop()?;
     let pieces =
         thread.join().map_err(|_| Failure::Transport("the background's thread panicked".to_owned()))??;
-    Ok(Report::new(&options.amount, &plan, &tally, pieces, &used))
+    Ok(Report::new(args, &plan, &tally, pieces, &used))
 }

@@ -1,9 +1,13 @@
-//! Options of `beside`.
+//! `beside`: measures put latency during background work.
 
 use clap::Args;
 
-use super::LoadArgs;
+use super::loads::LoadArgs;
+use super::print;
 use crate::beside::background::Kind;
+use crate::beside::report::Report;
+use crate::beside::run::run;
+use crate::client::Failure;
 
 /// Options of `beside`. `--seconds` is the length of each of the two windows.
 #[derive(Debug, Args)]
@@ -23,4 +27,22 @@ pub(crate) struct BesideArgs {
     /// Value size of the background work in bytes.
     #[arg(long, default_value_t = 256)]
     pub(crate) background_value_size: usize,
+}
+
+impl BesideArgs {
+    /// The number of keys, or of changes for the kinds that need a history.
+    pub(crate) fn amount(&self) -> u64 {
+        self.amount.unwrap_or(if self.background == Kind::CatchUp { 500_000 } else { 100_000 })
+    }
+}
+
+pub(super) async fn beside(args: &BesideArgs) -> Result<bool, Failure> {
+    if args.load.total.is_some() {
+        return Err(Failure::Usage(
+            "beside runs through two windows: give --seconds of one, no --total".to_owned(),
+        ));
+    }
+    let report = run(args).await?;
+    print(&report, args.load.json, Report::text)?;
+    Ok(report.errors == 0)
 }

@@ -1,12 +1,28 @@
-//! Options of `compare`.
+//! `compare`: runs the comparison, and writes its table, plots and samples.
 
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
 use super::positive;
-use crate::compare::conditions::Conditions;
+use crate::client::Failure;
+use crate::compare::cases::{self, Group};
+use crate::compare::conditions::{Conditions, certificates};
+use crate::compare::runner::{self, Options, Program};
+use crate::compare::samples::Comparison;
+use crate::compare::{cold, plot, table};
+use crate::files;
 use crate::values::Content;
+
+/// Figures plotted by the size of the store: case, figure.
+const BY_SIZE: &[(&str, &str)] = &[
+    ("count", "p50 ms"),
+    ("count-old", "p50 ms"),
+    ("page-any", "p50 ms"),
+    ("list-stream", "RSS MiB after"),
+    ("restart", "ms to the first read"),
+];
 
 /// Options of `compare`.
 #[derive(Debug, Args)]
@@ -83,4 +99,80 @@ pub(crate) struct CompareArgs {
     #[arg(long, conflicts_with_all = ["cases", "members", "keys", "values", "seconds", "resume", "render", "name", "out"])]
     #[arg(conflicts_with_all = ["tls", "all_members", "peer_round_trip_ms", "sync_delay_ms"])]
     pub(crate) cold: bool,
+}
+
+/// Writes samples, table and plots; returns the table.
+fn write(out: &Path, name: &str, comparison: &Comparison, groups: &[Group]) -> Result<String, Failure> {
+    let mut groups = groups.to_vec();
+    for group in &mut groups {
+        group.cases.retain(|case| comparison.samples.iter().any(|sample| sample.case == case.id()));
+    }
+    fs::create_dir_all(out)?;
+    let mut plots = Vec::new();
+    if let Some(svg) = plot::ratios(comparison, &groups) {
+        let file = format!("{name}-ratios.svg");
+        fs::write(out.join(&file), svg)?;
+        plots.push((file, "how many times better Keelson is than etcd, by figure"));
+    }
+    for (case, figure) in BY_SIZE {
+        if let Some(svg) = plot::by_size(comparison, &groups, case, figure) {
+            let file = format!("{name}-{case}.svg");
+            fs::write(out.join(&file), svg)?;
+            plots.push((file, figure));
+        }
+    }
+    let page = table::page(comparison, &groups, &plots);
+    fs::write(out.join(format!("{name}.md")), &page)?;
+    files::write_json(&out.join(format!("{name}.json")), comparison)?;
+    Ok(page)
+}
+
+pub(super) async fn compare(args: &CompareArgs) -> Result<bool, Failure> {
+    if args.list_cases {
+        cases::list().iter().for_each(|(name, title)| println!("{name:<20} {title}"));
+        return Ok(true);
+    }
+    let kept = || files::read_json::<Comparison>(&args.out.join(format!("{}.json", args.name)));
+    if args.render {
+        let comparison = kept()?;
+        let groups = cases::picked(&args.cases, comparison.seconds, &comparison.sizes, comparison.values)
+            .map_err(Failure::Usage)?;
+        println!("{}", write(&args.out, &args.name, &comparison, &groups)?);
+        return Ok(true);
+    }
+    let groups = cases::picked(&args.cases, args.seconds, &args.keys, args.values).map_err(Failure::Usage)?;
+    let has_distance =
+        args.conditions.peer_round_trip_ms > 0 || groups.iter().any(|group| group.store.distance.is_some());
+    if has_distance && args.members == 1 {
+        return Err(Failure::Usage(
+            "a round trip between members needs a cluster; add --members 3".to_owned(),
+        ));
+    }
+    fs::create_dir_all(&args.directory)?;
+    let etcd = if args.without_etcd { PathBuf::new() } else { files::etcd(&args.etcd)? };
+    let options = Options {
+        etcd: Program { binary: etcd, flags: args.etcd_flag.clone() },
+        keelson: Program { binary: files::keelson(&args.keelson)?, flags: args.keelson_flag.clone() },
+        rounds: args.rounds,
+        seconds: args.seconds,
+        sizes: args.keys.clone(),
+        directory: fs::canonicalize(&args.directory)?,
+        port: args.port,
+        members: args.members,
+        without_etcd: args.without_etcd,
+        quota_bytes: None,
+        conditions: args.conditions,
+    };
+    if args.conditions.tls {
+        certificates::install(&options.directory)?;
+    }
+    let keep = |comparison: &Comparison| write(&args.out, &args.name, comparison, &groups).map(drop);
+    if args.cold {
+        println!("{}", cold::run(&options).await?);
+        return Ok(true);
+    }
+    let begun = if args.resume { Some(kept()?) } else { None };
+    let comparison = runner::run(&options, &groups, args.values, begun, keep).await?;
+    println!("{}", write(&args.out, &args.name, &comparison, &groups)?);
+    Ok(comparison.failures().next().is_none())
 }

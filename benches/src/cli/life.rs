@@ -1,8 +1,11 @@
-//! Options of `life`.
+//! `life`: one seeded life of a cluster. `scripts/tests/faults/lives.sh` runs many.
 
 use std::path::PathBuf;
 
 use clap::Args;
+
+use crate::client::Failure;
+use crate::life::run::run;
 
 /// Options of `life`.
 #[derive(Debug, Args)]
@@ -34,4 +37,17 @@ pub(crate) struct LifeArgs {
     /// The first of 24 ports on 127.0.0.1.
     #[arg(long, default_value_t = 21000, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub(crate) port: u16,
+}
+
+pub(super) async fn life(mut args: LifeArgs) -> Result<bool, Failure> {
+    if args.dir.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(Failure::Usage(format!("{} is not empty", args.dir.display())));
+    }
+    args.dir = std::path::absolute(&args.dir)?;
+    let seed = args.seed;
+    let result = Box::pin(run(args)).await;
+    if let Err(finding) = &result {
+        println!("seed {seed} failed, {}: {}", finding.rule, finding.detail);
+    }
+    Ok(result.is_ok())
 }

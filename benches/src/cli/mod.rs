@@ -1,4 +1,5 @@
-//! The command line: subcommands and options, with examples in `--help`.
+//! The command line: the subcommands, with examples in `--help`. Each module has the options of a subcommand,
+//! and the function that runs it.
 
 mod beside;
 mod compare;
@@ -19,23 +20,14 @@ mod watch;
 use clap::{Parser, Subcommand};
 
 pub(crate) use beside::BesideArgs;
-pub(crate) use compare::CompareArgs;
-pub(crate) use compression::{CompressionArgs, RatiosArgs};
 pub(crate) use cores::CoresArgs;
-pub(crate) use kube::KubeArgs;
-pub(crate) use leases::LeasesArgs;
 pub(crate) use life::LifeArgs;
-pub(crate) use loads::{
-    CountArgs, FillArgs, GetArgs, ListArgs, LoadArgs, LoginArgs, MixedArgs, PageArgs, PutArgs, StreamArgs,
-    check_slots,
-};
-pub(crate) use nodes::NodesArgs;
 pub(crate) use scale_out::{ScaleOutArgs, ScaleOutCase};
-pub(crate) use servers::{KillRoundsArgs, StartTimeArgs, VerifyArgs};
+pub(crate) use servers::{ServerArgs, WriterArgs};
 pub(crate) use stalls::{Operation, StallsArgs, Topology};
-pub(crate) use transfers::TransfersArgs;
-pub(crate) use unread::UnreadArgs;
-pub(crate) use watch::WatchArgs;
+
+use crate::client::Failure;
+use crate::files;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -85,37 +77,37 @@ pub(crate) struct CommandLine {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Put random values to random keys.
-    Put(PutArgs),
+    Put(loads::PutArgs),
     /// Update random keys as kube-apiserver does: put if the mod revision matches, otherwise get.
-    TxnUpdate(LoadArgs),
+    TxnUpdate(loads::LoadArgs),
     /// Read random keys.
-    Get(GetArgs),
+    Get(loads::GetArgs),
     /// Authenticate with a password repeatedly.
-    Login(LoginArgs),
+    Login(loads::LoginArgs),
     /// List all keys or one page; responses are measured in bytes, not decoded.
-    List(ListArgs),
+    List(loads::ListArgs),
     /// Count all keys and print the count.
-    Count(CountArgs),
+    Count(loads::CountArgs),
     /// Write every key once.
-    Load(FillArgs),
+    Load(loads::FillArgs),
     /// Read pages of a list: the first page, all pages in order, or random pages.
-    Page(PageArgs),
+    Page(loads::PageArgs),
     /// List all keys repeatedly with RangeStream; reports throughput, CPU and memory.
-    RangeStream(StreamArgs),
+    RangeStream(loads::StreamArgs),
     /// Download snapshots repeatedly and discard them; reports time, CPU and memory.
-    Snapshot(LoadArgs),
+    Snapshot(loads::LoadArgs),
     /// Run a weighted mix of requests.
-    Mixed(MixedArgs),
+    Mixed(loads::MixedArgs),
     /// Compare put latency at a fixed rate with and without background work.
     Beside(BesideArgs),
     /// Run watchers and a writer; reports events per second, put-to-event latency, memory and watch setup time.
-    Watch(WatchArgs),
+    Watch(watch::WatchArgs),
     /// Open streams without reading them; reports the server's memory use and whether it is released.
-    Unread(UnreadArgs),
+    Unread(unread::UnreadArgs),
     /// Grant or renew many leases.
-    Leases(LeasesArgs),
+    Leases(leases::LeasesArgs),
     /// Simulate the workload of a Kubernetes cluster of a given size.
-    Kubemix(KubeArgs),
+    Kubemix(kube::KubeArgs),
     /// Benchmark etcd and Keelson in alternating rounds; writes medians, spreads and ratios as a table and plots.
     ///
     /// Distance cases: after 2 s of warm-up, one client puts 500 new keys of 1 KiB per second, and watches
@@ -140,11 +132,11 @@ pub(crate) enum Command {
     /// They run for `--seconds` both times. The baseline omits its first fifth. The second run starts when
     /// the storm's last request and the cleanup have finished, and only its last fifth counts. Both delays
     /// are reported, the cleanup's only if an alarm was raised.
-    Compare(CompareArgs),
+    Compare(compare::CompareArgs),
     /// Run kubemix on etcd or Keelson at growing sizes, until one exceeds the latency bounds; writes a table and a plot.
-    Nodes(NodesArgs),
+    Nodes(nodes::NodesArgs),
     /// Measure transactional transfers per second on etcd, and on Keelson with one and three raft groups; prints a table.
-    Transfers(TransfersArgs),
+    Transfers(transfers::TransfersArgs),
     /// Measure how long operations on a million keys delay other puts, with one raft group, three, and two replica sets; prints a table.
     ///
     /// The members have the default timeouts, and the reconciler is paused. The keys have 12 bytes and values
@@ -168,9 +160,9 @@ pub(crate) enum Command {
     /// rows. The members' last warnings go to stderr.
     Stalls(StallsArgs),
     /// Measure bytes written, sent and stored, CPU and latency: of etcd, and of Keelson with value compression on and off.
-    Compression(CompressionArgs),
+    Compression(compression::CompressionArgs),
     /// Print how well the realistic values compress by resource, and those of a real control plane.
-    Ratios(RatiosArgs),
+    Ratios(compression::RatiosArgs),
     /// Measure clusters of several sizes: the cost per member, the capacity, and rates with an emulated core for each member.
     ScaleOut(ScaleOutArgs),
     /// Measure the total and the serial CPU time per operation, to estimate the rate on many cores.
@@ -203,13 +195,56 @@ pub(crate) enum Command {
     /// by the machine's cores.
     Cores(CoresArgs),
     /// Measure the time from server start to the first linearizable read, then kill the server.
-    StartTime(StartTimeArgs),
+    StartTime(servers::StartTimeArgs),
     /// Repeatedly load a server, kill -9 it, restart it and verify its consistency and durability.
-    KillRounds(KillRoundsArgs),
+    KillRounds(servers::KillRoundsArgs),
     /// Load a running server, then verify its consistency. Deletes the keys under /keelson-rounds/ first.
-    Verify(VerifyArgs),
+    Verify(servers::VerifyArgs),
     /// Take a local Keelson cluster through a seeded sequence of procedures and faults, and verify it. Needs root, to mount disks.
     Life(LifeArgs),
+}
+
+/// Runs a subcommand; whether all went well.
+///
+/// # Errors
+/// [`Failure`] if it could not be run. Failed calls and findings are printed and give `false`.
+pub(crate) async fn run(command: Command) -> Result<bool, Failure> {
+    match command {
+        Command::Put(args) => loads::put(&args).await,
+        Command::TxnUpdate(args) => loads::txn_update(&args).await,
+        Command::Get(args) => loads::get(&args).await,
+        Command::Login(args) => loads::login(&args).await,
+        Command::List(args) => loads::list(&args).await,
+        Command::Count(args) => loads::count(&args).await,
+        Command::Load(args) => loads::fill(&args).await,
+        Command::Page(args) => loads::page(&args).await,
+        Command::RangeStream(args) => loads::range_stream(&args).await,
+        Command::Snapshot(args) => loads::snapshot(&args).await,
+        Command::Mixed(args) => loads::mixed(&args).await,
+        Command::Beside(args) => beside::beside(&args).await,
+        Command::Watch(args) => watch::watch(&args).await,
+        Command::Leases(args) => leases::leases(&args).await,
+        Command::Unread(args) => unread::unread(&args).await,
+        Command::Kubemix(args) => kube::kubemix(&args).await,
+        Command::Compare(args) => compare::compare(&args).await,
+        Command::Nodes(args) => nodes::nodes(&args).await,
+        Command::Transfers(args) => transfers::transfers(&args).await,
+        Command::Stalls(args) => crate::stalls::run(&args, &files::keelson(&args.keelson)?).await,
+        Command::Compression(args) => compression::compression(&args).await,
+        Command::Ratios(args) => compression::ratios(&args),
+        Command::ScaleOut(args) => scale_out::scale_out(&args).await,
+        Command::Cores(args) => cores::cores(&args).await,
+        Command::StartTime(args) => servers::start_time(&args).await,
+        Command::KillRounds(args) => servers::kill_rounds(args).await,
+        Command::Verify(args) => servers::verify(args).await,
+        Command::Life(args) => life::life(args).await,
+    }
+}
+
+/// Prints a report, as JSON or as text.
+fn print<R: serde::Serialize>(report: &R, as_json: bool, text: impl Fn(&R) -> String) -> Result<(), Failure> {
+    println!("{}", if as_json { files::json(report)? } else { text(report) });
+    Ok(())
 }
 
 fn positive(text: &str) -> Result<f64, String> {
@@ -225,6 +260,7 @@ mod tests {
 
     use clap::CommandFactory;
 
+    use super::loads::{CountArgs, PutArgs};
     use super::*;
     use crate::load::driver::Limit;
 

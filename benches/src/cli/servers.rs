@@ -1,12 +1,18 @@
-//! Options of what starts servers or checks them: `start-time`, `kill-rounds`, `verify`.
+//! What starts servers, or checks the promises of one.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 
 use super::positive;
-use crate::client::Endpoint;
+use crate::client::{Endpoint, Failure};
+use crate::clock;
+use crate::files::json;
+use crate::launch::Process;
 use crate::rounds::names::VALUE_BYTES_MIN;
+use crate::rounds::run::{Options, run};
 
 /// Options of starting a server.
 #[derive(Debug, Clone, Args)]
@@ -23,6 +29,16 @@ pub(crate) struct ServerArgs {
     /// Startup timeout in seconds.
     #[arg(long, default_value_t = 60)]
     pub(crate) ready_seconds: u64,
+}
+
+impl ServerArgs {
+    /// Starts the server. Returns it with its revision, and the milliseconds to its first linearizable read.
+    pub(crate) async fn start(&self) -> Result<(Process, i64, f64), Failure> {
+        let begun = clock::now();
+        let mut server = Process::start_shell(&self.server_cmd, &self.server_log)?;
+        let revision = server.ready(&self.endpoint, Duration::from_secs(self.ready_seconds)).await?;
+        Ok((server, revision, clock::nanos_between(begun, clock::now()) as f64 / 1e6))
+    }
 }
 
 /// Options of `start-time`.
@@ -106,6 +122,48 @@ fn milliseconds(text: &str) -> Result<(u64, u64), String> {
         (Ok(from), Ok(to)) if from <= to => Ok((from, to)),
         _ => Err("must be SHORTEST..LONGEST in milliseconds".to_owned()),
     }
+}
+
+pub(super) async fn start_time(args: &StartTimeArgs) -> Result<bool, Failure> {
+    let mut times = Vec::new();
+    for _ in 0..args.rounds {
+        let (mut server, _, start_ms) = args.server.start().await?;
+        times.push(start_ms);
+        server.kill()?;
+    }
+    if args.json {
+        println!("{}", json(&BTreeMap::from([("start_ms", times)]))?);
+    } else {
+        times.iter().for_each(|time| println!("{time:.1} ms to the first linearizable read"));
+    }
+    Ok(true)
+}
+
+pub(super) async fn kill_rounds(args: KillRoundsArgs) -> Result<bool, Failure> {
+    let KillRoundsArgs { server, writers, rounds, round_ms, kill_starting_percent, compact_every } = args;
+    let (endpoint, server) = (server.endpoint.clone(), Some(server));
+    run_rounds(&Options { endpoint, server, writers, rounds, round_ms, kill_starting_percent, compact_every })
+        .await
+}
+
+pub(super) async fn verify(VerifyArgs { endpoint, writers, seconds }: VerifyArgs) -> Result<bool, Failure> {
+    let load_ms = (seconds * 1000.0) as u64;
+    run_rounds(&Options {
+        endpoint,
+        server: None,
+        writers,
+        rounds: 1,
+        round_ms: (load_ms, load_ms),
+        kill_starting_percent: 0,
+        compact_every: 0,
+    })
+    .await
+}
+
+async fn run_rounds(options: &Options) -> Result<bool, Failure> {
+    let summary = run(options).await?;
+    println!("{}", json(&summary)?);
+    Ok(summary.findings.is_empty())
 }
 
 #[cfg(test)]

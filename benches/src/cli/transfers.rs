@@ -1,11 +1,16 @@
-//! Options of `transfers`.
+//! `transfers`: runs the comparison, and prints its table.
 
+use std::fs;
 use std::path::PathBuf;
 
 use clap::{Args, value_parser};
 
 use super::positive;
-use crate::compare::conditions::Conditions;
+use crate::client::Failure;
+use crate::compare::conditions::{Conditions, certificates};
+use crate::compare::runner::{Options, Program};
+use crate::compare::transfers;
+use crate::files;
 
 /// Options of `transfers`.
 #[derive(Debug, Args)]
@@ -33,4 +38,25 @@ pub(crate) struct TransfersArgs {
     pub(crate) port: u16,
     #[command(flatten)]
     pub(crate) conditions: Conditions,
+}
+
+pub(super) async fn transfers(args: &TransfersArgs) -> Result<bool, Failure> {
+    fs::create_dir_all(&args.directory)?;
+    let options = Options {
+        etcd: Program { binary: files::etcd(&args.etcd)?, flags: Vec::new() },
+        keelson: Program { binary: files::keelson(&args.keelson)?, flags: Vec::new() },
+        rounds: args.rounds,
+        seconds: args.seconds,
+        directory: fs::canonicalize(&args.directory)?,
+        port: args.port,
+        members: args.members,
+        conditions: args.conditions,
+        ..Options::default()
+    };
+    if args.conditions.tls {
+        certificates::install(&options.directory)?;
+    }
+    let (table, is_clean) = transfers::run(&options).await?;
+    println!("{table}");
+    Ok(is_clean)
 }

@@ -18,7 +18,7 @@ use crate::client::Failure;
 use crate::values::Content;
 
 /// How to start one of the two servers.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Program {
     pub(crate) binary: PathBuf,
     /// Extra command-line flags.
@@ -26,7 +26,7 @@ pub(crate) struct Program {
 }
 
 /// The parameters of a comparison.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Options {
     pub(crate) etcd: Program,
     pub(crate) keelson: Program,

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -22,31 +21,15 @@ use super::plan::{Plan, Planned, Security, Topology};
 use super::restore::Backup;
 use super::workload::{LEASED_KEY, Workload};
 use super::{Result, setup_failed};
+use crate::cli::LifeArgs;
 use crate::clock;
 use crate::compare::conditions::certificates;
 use crate::load::payload::slot_random;
 use crate::rounds::record::Finding;
 
-#[derive(Debug, Clone)]
-pub(crate) struct Options {
-    pub(crate) seed: u64,
-    /// Steps after the beginning, besides an upgrade.
-    pub(crate) steps: usize,
-    /// Whether further steps add standbys, and lose the site.
-    pub(crate) has_standby: bool,
-    /// The binary under test.
-    pub(crate) server: PathBuf,
-    pub(crate) last_release: PathBuf,
-    pub(crate) etcd: PathBuf,
-    pub(crate) etcdctl: PathBuf,
-    /// The directory for logs, backups and the members' disks.
-    pub(crate) directory: PathBuf,
-    pub(crate) first_port: u16,
-}
-
 /// The state of a run, which all procedures share.
 pub(super) struct Life {
-    pub(super) options: Options,
+    pub(super) options: LifeArgs,
     pub(super) topology: Topology,
     /// The random generator for the details of steps. No draw depends on timing.
     pub(super) random: StdRng,
@@ -65,13 +48,13 @@ pub(super) struct Life {
 }
 
 /// Runs one life. After a finding, each member's files are copied to `mN.kept` in the directory.
-pub(crate) async fn run(options: Options) -> Result {
+pub(crate) async fn run(options: LifeArgs) -> Result {
     let mut random = slot_random(options.seed, 0);
-    let mut plan = Plan::draw(&mut random, options.steps);
-    if options.has_standby {
+    let mut plan = Plan::draw(&mut random, options.steps.into());
+    if options.standby || options.seed.is_multiple_of(3) {
         plan.draw_standby(&mut slot_random(options.seed, 2));
     }
-    let directory = options.directory.clone();
+    let directory = options.dir.clone();
     std::fs::create_dir_all(&directory).map_err(|error| setup_failed(directory.display(), error))?;
     let has_tls = plan.security != Security::Plain;
     if has_tls {
@@ -79,7 +62,7 @@ pub(crate) async fn run(options: Options) -> Result {
     }
     let cluster = Cluster {
         directory,
-        network: Network::start(options.first_port, has_tls).await?,
+        network: Network::start(options.port, has_tls).await?,
         software: Software { binary: options.server.clone(), kind: Kind::Current, hold: None },
         is_strict: plan.is_strict,
         security: plan.security,
@@ -145,7 +128,7 @@ impl Life {
 
     /// The binary under test, without a hold.
     pub(super) fn current_software(&self) -> Software {
-        let Options { server, last_release, .. } = &self.options;
+        let LifeArgs { server, last_release, .. } = &self.options;
         let kind = if server == last_release { Kind::LastRelease } else { Kind::Current };
         Software { binary: server.clone(), kind, hold: None }
     }

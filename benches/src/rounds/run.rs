@@ -1,12 +1,11 @@
 //! The rounds themselves: load, kill, start again, verify.
 //!
 //! A run stops at the first round with findings, so that the data directory and the log show what led to them. Without a
-//! server of its own ([`Options::server_command`] is `None`) nothing is killed: one round on a server that runs already
+//! server of its own ([`Options::server`] is `None`) nothing is killed: one round on a server that runs already
 //! and has no other writers.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -21,9 +20,9 @@ use super::history::History;
 use super::names::{PREFIX, row};
 use super::record::{Call, Finding, KeyId, Outcome, Row};
 use super::writer::{Recorder, write};
+use crate::cli::{ServerArgs, WriterArgs};
 use crate::client::wire::{self, frame, path, prefix_end};
 use crate::client::{Connection, Endpoint, Failure, head_revision};
-use crate::clock;
 use crate::launch::Process;
 use crate::load::payload::slot_random;
 
@@ -45,26 +44,13 @@ const ROUNDS_WITHOUT_DOUBT_MAX: u64 = 10;
 pub(crate) struct Options {
     /// Where the server listens.
     pub(crate) endpoint: Endpoint,
-    /// The shell command that starts it.
-    pub(crate) server_command: Option<String>,
-    /// Its output is appended here.
-    pub(crate) server_log: PathBuf,
-    /// How long it may take to start.
-    pub(crate) ready_patience: Duration,
+    /// How to start it.
+    pub(crate) server: Option<ServerArgs>,
+    pub(crate) writers: WriterArgs,
     /// Rounds.
     pub(crate) rounds: u64,
     /// Shortest and longest load of a round, in milliseconds.
     pub(crate) round_ms: (u64, u64),
-    /// Connections of writers.
-    pub(crate) connections: usize,
-    /// Writers on each.
-    pub(crate) calls: usize,
-    /// Keys; few, so that writers meet.
-    pub(crate) keys: KeyId,
-    /// Bytes of a value.
-    pub(crate) value_bytes: usize,
-    /// Seed of what is random.
-    pub(crate) seed: u64,
     /// How often, in percent, a server is also killed while it starts.
     pub(crate) kill_starting_percent: u32,
     /// Compact to the round's first revision in every so many rounds; 0 is never.
@@ -134,16 +120,16 @@ struct Run<'a> {
 pub(crate) async fn run(options: &Options) -> Result<Summary, Failure> {
     let mut run = Run {
         options,
-        random: slot_random(options.seed, usize::MAX),
+        random: slot_random(options.writers.seed, usize::MAX),
         server: None,
         history: History::default(),
-        recorder: Rc::new(Recorder::new(options.keys, options.value_bytes)),
+        recorder: Rc::new(Recorder::new(options.writers.keys, options.writers.value_size)),
         long: Follower::new(1),
         compacted: 0,
         start_ms: Vec::new(),
         summary: Summary::default(),
     };
-    if options.server_command.is_some() && Connection::open(&options.endpoint).await.is_ok() {
+    if options.server.is_some() && Connection::open(&options.endpoint).await.is_ok() {
         let reason = format!("another process already listens at {}", options.endpoint);
         return Err(Failure::Usage(reason));
     }
@@ -174,19 +160,17 @@ impl Run<'_> {
     /// Starts the server, after a short life now and then, and waits for it; returns its revision. Without a server of
     /// our own, only asks for the revision.
     async fn restart(&mut self) -> Result<i64, Failure> {
-        let Some(command) = &self.options.server_command else {
+        let Some(args) = &self.options.server else {
             return head_revision(&self.options.endpoint).await;
         };
         if self.summary.kills > 0 && self.random.random_range(0..100) < self.options.kill_starting_percent {
-            let mut server = Process::start_shell(command, &self.options.server_log)?;
+            let mut server = Process::start_shell(&args.server_cmd, &args.server_log)?;
             tokio::time::sleep(Duration::from_millis(self.random.random_range(0..SHORT_LIFE_MS))).await;
             server.kill()?;
             self.summary.kills_while_starting += 1;
         }
-        let begun = clock::now();
-        let mut server = Process::start_shell(command, &self.options.server_log)?;
-        let revision = server.ready(&self.options.endpoint, self.options.ready_patience).await?;
-        self.start_ms.push(clock::nanos_between(begun, clock::now()) as f64 / 1e6);
+        let (server, revision, start_ms) = args.start().await?;
+        self.start_ms.push(start_ms);
         self.server = Some(server);
         Ok(revision)
     }
@@ -196,7 +180,8 @@ impl Run<'_> {
         let load_ms = self.random.random_range(options.round_ms.0..=options.round_ms.1);
         let half = Duration::from_millis(load_ms) / 2;
         self.recorder.stop.set(false);
-        let writers: Vec<_> = (0..options.connections * options.calls)
+        let slots = usize::from(options.writers.connections) * usize::from(options.writers.calls);
+        let writers: Vec<_> = (0..slots)
             .map(|slot| {
                 let random = slot_random(self.random.random(), slot);
                 tokio::task::spawn_local(write(Rc::clone(&self.recorder), options.endpoint.clone(), random))

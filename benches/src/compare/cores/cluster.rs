@@ -147,14 +147,10 @@ fn options(args: &CoresArgs, contender: &Contender, members: u8) -> Options {
     Options {
         etcd: contender.program.clone(),
         keelson: contender.program.clone(),
-        rounds: args.rounds,
-        seconds: args.seconds as f64,
-        sizes: Vec::new(),
         directory: args.directory.clone(),
         port: args.port,
         members,
-        without_etcd: false,
-        quota_bytes: None,
         conditions: Conditions { tls: true, ..Conditions::default() },
+        ..Options::default()
     }
 }

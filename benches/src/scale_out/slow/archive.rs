@@ -14,6 +14,7 @@ use super::samples::Sample;
 use super::{page, plot};
 use crate::client::Failure;
 use crate::compare::machine::Machine;
+use crate::files;
 
 const FILE: &str = "scale-out-rates.json";
 const ROUNDS_MIN: usize = 3;
@@ -63,13 +64,9 @@ impl Archive {
 
     /// Reads the file in `directory`, if there is one.
     pub(crate) fn open(directory: &Path) -> Result<Archive, Failure> {
-        let (path, mut series) = (directory.join(FILE), Vec::new());
-        let unusable = |reason: String| Failure::Usage(format!("`{}`: {reason}", path.display()));
-        fs::create_dir_all(directory).map_err(|error| unusable(error.to_string()))?;
-        if path.exists() {
-            let text = fs::read_to_string(&path).map_err(|error| unusable(error.to_string()))?;
-            series = serde_json::from_str(&text).map_err(|error| unusable(error.to_string()))?;
-        }
+        let path = directory.join(FILE);
+        fs::create_dir_all(directory).map_err(|error| files::unusable(&path, error))?;
+        let series = if path.exists() { files::read_json(&path)? } else { Vec::new() };
         Ok(Archive { directory: directory.to_owned(), series })
     }
 
@@ -104,7 +101,7 @@ impl Archive {
     /// Writes the samples, the page and the plot.
     pub(crate) fn save(&self) -> Result<(), Failure> {
         let (path, (page, plot)) = (self.directory.join(FILE), self.render());
-        fs::write(&path, serde_json::to_string(&self.series).map_err(std::io::Error::from)? + "\n")?;
+        files::write_json(&path, &self.series)?;
         fs::write(path.with_extension("md"), page)?;
         if let Some(plot) = plot {
             fs::write(path.with_extension("svg"), plot)?;
