@@ -4,12 +4,12 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use prost::Message;
+use bytes::Bytes;
 
 use crate::cli::BesideArgs;
 use crate::client::fields::watch_answer;
 use crate::client::stream::watch;
-use crate::client::wire::{self, WatchCreateRequest, frame, path, prefix_end};
+use crate::client::wire::{self, DeleteRangeRequest, RangeRequest, WatchCreateRequest, frame, path};
 use crate::client::{Connection, Failure, head_revision};
 use crate::clock;
 use crate::load::driver::{self, Limit, Plan};
@@ -61,13 +61,15 @@ pub(crate) enum Kind {
 /// One step of background work.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Piece {
-    Revoke { lease: i64 },
-    Delete { prefix: String },
-    CatchUp { from: i64, changes: u64 },
-    Read { path: &'static str },
-    Compact { revision: i64 },
-    Defragment,
-    Snapshot,
+    /// A method and its framed request. The response is discarded.
+    Call(&'static str, Bytes),
+    CatchUp {
+        from: i64,
+        changes: u64,
+    },
+    Compact {
+        revision: i64,
+    },
     Checkpoint,
     Nothing,
 }
@@ -86,13 +88,8 @@ async fn write(args: &BesideArgs, prefix: &str, keys: u64, lease: i64) -> Result
     let plan = Plan { endpoint: args.load.endpoint.clone(), connections: 2, calls: 4, limit, rate: None };
     let (values, next) = (Values::new(args.background_value_size, args.load.seed), Rc::new(Cell::new(0)));
     let make = |slot| Fill {
-        keys: keys.clone(),
-        values: values.clone(),
-        random: slot_random(args.load.seed, slot),
-        keys_per_txn: KEYS_PER_TXN,
-        is_scattered: false,
         lease,
-        next: Rc::clone(&next),
+        ..Fill::new(&keys, &values, slot_random(args.load.seed, slot), KEYS_PER_TXN, &next)
     };
     let tally = driver::drive(&plan, &driver::connect(&plan).await?, make).await?;
     match tally.errors.iter().next() {
@@ -126,11 +123,10 @@ pub(crate) async fn prepare(args: &BesideArgs) -> Result<Background, Failure> {
         Kind::Lease => {
             let mut pieces = Vec::new();
             for number in 0..args.pieces {
-                let request = frame(&wire::LeaseGrantRequest { id: 0, ttl_seconds: TTL_SECONDS });
-                let answer = connection.unary(path::LEASE_GRANT, request).await?;
-                let lease = wire::LeaseGrantResponse::decode(answer)?.id;
-                write(args, &format!("{PREFIX}lease{number}/"), amount, lease).await?;
-                pieces.push(Piece::Revoke { lease });
+                let request = wire::LeaseGrantRequest { id: 0, ttl_seconds: TTL_SECONDS };
+                let wire::LeaseGrantResponse { id } = connection.call(path::LEASE_GRANT, &request).await?;
+                write(args, &format!("{PREFIX}lease{number}/"), amount, id).await?;
+                pieces.push(Piece::Call(path::LEASE_REVOKE, frame(&wire::LeaseRevokeRequest { id })));
             }
             (pieces, false)
         }
@@ -139,7 +135,7 @@ pub(crate) async fn prepare(args: &BesideArgs) -> Result<Background, Failure> {
             for number in 0..args.pieces {
                 let prefix = format!("{PREFIX}delete{number}/");
                 write(args, &prefix, amount, 0).await?;
-                pieces.push(Piece::Delete { prefix });
+                pieces.push(Piece::Call(path::DELETE_RANGE, frame(&DeleteRangeRequest::prefix(&prefix))));
             }
             (pieces, false)
         }
@@ -156,11 +152,11 @@ pub(crate) async fn prepare(args: &BesideArgs) -> Result<Background, Failure> {
         Kind::List | Kind::Stream | Kind::Defragment | Kind::Snapshot | Kind::Checkpoint => {
             write(args, &all, amount, 0).await?;
             let piece = match args.background {
-                Kind::List => Piece::Read { path: path::RANGE },
-                Kind::Stream => Piece::Read { path: path::RANGE_STREAM },
-                Kind::Snapshot => Piece::Snapshot,
+                Kind::List => Piece::Call(path::RANGE, frame(&RangeRequest::prefix(PREFIX))),
+                Kind::Stream => Piece::Call(path::RANGE_STREAM, frame(&RangeRequest::prefix(PREFIX))),
+                Kind::Snapshot => Piece::Call(path::SNAPSHOT, frame(&())),
                 Kind::Checkpoint => Piece::Checkpoint,
-                _ => Piece::Defragment,
+                _ => Piece::Call(path::DEFRAGMENT, frame(&())),
             };
             (vec![piece], true)
         }
@@ -178,31 +174,12 @@ impl Background {
             return Ok(false);
         };
         match piece {
-            Piece::Revoke { lease } => {
-                let request = frame(&wire::LeaseRevokeRequest { id: lease });
-                connection.unary(path::LEASE_REVOKE, request).await?;
-            }
-            Piece::Delete { prefix } => {
-                let range_end = prefix_end(prefix.as_bytes());
-                let request = wire::DeleteRangeRequest { key: prefix.into(), range_end };
-                connection.unary(path::DELETE_RANGE, frame(&request)).await?;
-            }
+            Piece::Call(path, request) => connection.drain(path, request).await.map(drop)?,
             Piece::CatchUp { from, changes } => catch_up(connection, from, changes).await?,
-            Piece::Read { path } => {
-                let (key, range_end) = (PREFIX.into(), prefix_end(PREFIX.as_bytes()));
-                let request = wire::RangeRequest { key, range_end, ..Default::default() };
-                connection.drain(path, frame(&request)).await?;
-            }
             Piece::Compact { revision } => {
                 let request = wire::CompactionRequest { revision, physical: true };
                 connection.unary(path::COMPACT, frame(&request)).await?;
                 space_is_back(connection).await?;
-            }
-            Piece::Defragment => {
-                connection.unary(path::DEFRAGMENT, frame(&wire::DefragmentRequest {})).await?;
-            }
-            Piece::Snapshot => {
-                connection.drain(path::SNAPSHOT, frame(&wire::SnapshotRequest {})).await?;
             }
             Piece::Checkpoint => {
                 connection.drain(path::CHECKPOINT, frame(&())).await?;
@@ -255,7 +232,6 @@ async fn catch_up(connection: &mut Connection, from: i64, changes: u64) -> Resul
 mod tests {
     use super::*;
     use crate::client::scripted::{Answer, serve};
-    use bytes::Bytes;
 
     #[tokio::test(flavor = "local")]
     async fn what_is_used_up_ends_and_what_is_not_goes_on() {
@@ -265,7 +241,7 @@ mod tests {
         for (pieces, endless, steps, why) in [
             (vec![], false, 0, "nothing to do"),
             (vec![compact(9), compact(5)], false, 2, "two compactions and no more"),
-            (vec![Piece::Defragment], true, 4, "again and again"),
+            (vec![Piece::Call(path::DEFRAGMENT, frame(&()))], true, 4, "again and again"),
         ] {
             let mut background = Background { pieces, endless };
             let mut done = 0;

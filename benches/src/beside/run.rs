@@ -10,7 +10,6 @@ use super::background::{Background, prepare};
 use super::report::Report;
 use super::spans::Spans;
 use crate::cli::BesideArgs;
-use crate::client::wire::Framer;
 use crate::client::{Connection, Endpoint, Failure};
 use crate::clock;
 use crate::load::driver::{self, Limit, Plan};
@@ -105,13 +104,7 @@ pub(crate) async fn run(args: &BesideArgs) -> Result<Report, Failure> {
     let spans = Arc::new(Spans::new(clock::now(), WARM_UP, window));
     let thread = start(Arc::clone(&spans), endpoint.clone(), background, whole)?;
     let make = |slot| WatchedPut {
-        put: Put {
-            keys: keys.clone(),
-            values: values.clone(),
-            random: slot_random(load.seed, slot),
-            lease: 0,
-            framer: Framer::default(),
-        },
+        put: Put::new(&keys, &values, slot_random(load.seed, slot)),
         spans: Arc::clone(&spans),
     };
     let tally = driver::drive(&plan, &connections, make).await?;

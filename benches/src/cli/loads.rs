@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::{positive, print};
-use crate::client::wire::{self, Framer, frame, path, prefix_end};
+use crate::client::wire::{self, RangeRequest, frame, path};
 use crate::client::{Endpoint, Failure, head_revision};
 use crate::load::driver::{self, Limit, Plan};
 use crate::load::known::KnownRevisions;
@@ -86,10 +86,7 @@ impl LoadArgs {
 
     /// The values that the options make.
     pub(crate) fn values(&self) -> Values {
-        match self.values {
-            Content::Realistic => Values::pods(self.seed),
-            Content::Random => Values::new(self.value_size, self.seed),
-        }
+        Values::of(self.values, self.value_size, self.seed)
     }
 
     /// Bytes of a key and a value; of realistic values, the mean of a sample.
@@ -264,31 +261,17 @@ fn check_slots(args: &LoadArgs) -> Result<(), Failure> {
 
 pub(super) async fn put(PutArgs { load: args, lease }: &PutArgs) -> Result<bool, Failure> {
     let (keys, values) = (args.keys()?, args.values());
-    let make = |slot| Put {
-        keys: keys.clone(),
-        values: values.clone(),
-        random: slot_random(args.seed, slot),
-        lease: lease.unwrap_or(0),
-        framer: Framer::default(),
-    };
+    let make =
+        |slot| Put { lease: lease.unwrap_or(0), ..Put::new(&keys, &values, slot_random(args.seed, slot)) };
     measure("put", args, &args.plan(None), make, BTreeMap::new).await
 }
 
 pub(super) async fn txn_update(args: &LoadArgs) -> Result<bool, Failure> {
     check_slots(args)?;
     let (keys, values) = (args.keys()?, args.values());
-    let known = Rc::new(KnownRevisions::read(&args.endpoint, &keys, all_keys(args)).await?);
+    let known = KnownRevisions::read(&args.endpoint, &keys).await?;
     let plan = args.plan(None);
-    let slots = plan.slots() as u64;
-    let make = |slot: usize| Update {
-        keys: keys.clone(),
-        values: values.clone(),
-        random: slot_random(args.seed, slot),
-        known: Rc::clone(&known),
-        slot: slot as u64 % slots,
-        slots,
-        framer: Framer::default(),
-    };
+    let make = |slot: usize| Update::new(&known, &values, slot_random(args.seed, slot), slot, plan.slots());
     let extra = || BTreeMap::from([("compares_failed", known.compares_failed())]);
     measure("txn-update", args, &plan, make, extra).await
 }
@@ -296,13 +279,7 @@ pub(super) async fn txn_update(args: &LoadArgs) -> Result<bool, Failure> {
 pub(super) async fn get(args: &GetArgs) -> Result<bool, Failure> {
     let load = &args.load;
     let keys = load.keys()?;
-    let serializable = args.serializable;
-    let make = |slot| Get {
-        keys: keys.clone(),
-        random: slot_random(load.seed, slot),
-        serializable,
-        framer: Framer::default(),
-    };
+    let make = |slot| Get::new(&keys, slot_random(load.seed, slot), args.serializable);
     measure("get", load, &load.plan(None), make, BTreeMap::new).await
 }
 
@@ -318,12 +295,12 @@ pub(super) async fn login(args: &LoginArgs) -> Result<bool, Failure> {
 pub(super) async fn list(args: &ListArgs) -> Result<bool, Failure> {
     let load = &args.load;
     let keys = load.keys()?;
-    let request = wire::RangeRequest {
+    let request = RangeRequest {
         limit: args.limit,
         keys_only: args.keys_only,
         count_only: args.count_only,
         serializable: args.serializable,
-        ..all_keys(load)
+        ..RangeRequest::prefix(&load.prefix)
     };
     let method = if args.stream { path::RANGE_STREAM } else { path::RANGE };
     let make = |slot| {
@@ -339,7 +316,7 @@ pub(super) async fn count(args: &CountArgs) -> Result<bool, Failure> {
     let newest = if args.random_revision { Some(head_revision(&load.endpoint).await?) } else { None };
     let last = Rc::new(Cell::new(0));
     let make = |slot| Count {
-        range: all_keys(load),
+        range: RangeRequest::prefix(&load.prefix),
         starts: starts.clone(),
         newest,
         random: slot_random(load.seed, slot),
@@ -351,11 +328,11 @@ pub(super) async fn count(args: &CountArgs) -> Result<bool, Failure> {
 pub(super) async fn page(args: &PageArgs) -> Result<bool, Failure> {
     let load = &args.load;
     let keys = load.keys()?;
-    let first = wire::RangeRequest {
+    let first = RangeRequest {
         limit: i64::from(args.limit),
         keys_only: args.keys_only,
         serializable: args.serializable,
-        ..all_keys(load)
+        ..RangeRequest::prefix(&load.prefix)
     };
     let read = Rc::new(Read::default());
     let make = |slot| {
@@ -375,7 +352,7 @@ pub(super) async fn page(args: &PageArgs) -> Result<bool, Failure> {
 
 pub(super) async fn range_stream(args: &StreamArgs) -> Result<bool, Failure> {
     let load = &args.load;
-    let request = wire::RangeRequest { serializable: args.serializable, ..all_keys(load) };
+    let request = RangeRequest { serializable: args.serializable, ..RangeRequest::prefix(&load.prefix) };
     let path = if args.unary { path::RANGE } else { path::RANGE_STREAM };
     let name = if args.unary { "range-unary" } else { "range-stream" };
     let make = |_| List::new(request.clone(), path, None);
@@ -390,41 +367,20 @@ pub(super) async fn mixed(args: &MixedArgs) -> Result<bool, Failure> {
     let load = &args.load;
     check_slots(load)?;
     let (keys, values) = (load.keys()?, load.values());
-    let known = Rc::new(KnownRevisions::read(&load.endpoint, &keys, all_keys(load)).await?);
+    let known = KnownRevisions::read(&load.endpoint, &keys).await?;
     let plan = load.plan(None);
-    let slots = plan.slots() as u64;
-    let (all, last) = (all_keys(load), Rc::new(Cell::new(0)));
+    let (all, last) = (RangeRequest::prefix(&load.prefix), Rc::new(Cell::new(0)));
     // Every part of a slot draws its own numbers: from seeds that no other slot has, nor one that warms up.
     let random = |slot: usize, part: usize| slot_random(load.seed, slot + 2 * plan.slots() * part);
     let make = |slot: usize| {
-        let get = |part, serializable| Get {
-            keys: keys.clone(),
-            random: random(slot, part),
-            serializable,
-            framer: Framer::default(),
-        };
-        let page = wire::RangeRequest { limit: MIXED_PAGE_ROWS, ..all.clone() };
+        let page = RangeRequest { limit: MIXED_PAGE_ROWS, ..all.clone() };
         Mixture {
             weights: args.mix.clone(),
             random: random(slot, 0),
-            get: get(1, false),
-            stale: get(2, true),
-            put: Put {
-                keys: keys.clone(),
-                values: values.clone(),
-                random: random(slot, 3),
-                lease: 0,
-                framer: Framer::default(),
-            },
-            update: Update {
-                keys: keys.clone(),
-                values: values.clone(),
-                random: random(slot, 4),
-                known: Rc::clone(&known),
-                slot: slot as u64 % slots,
-                slots,
-                framer: Framer::default(),
-            },
+            get: Get::new(&keys, random(slot, 1), false),
+            stale: Get::new(&keys, random(slot, 2), true),
+            put: Put::new(&keys, &values, random(slot, 3)),
+            update: Update::new(&known, &values, random(slot, 4), slot, plan.slots()),
             page: List::new(page, path::RANGE, Some((keys.clone(), random(slot, 5)))),
             list: List::new(all.clone(), path::RANGE_STREAM, None),
             count: Count {
@@ -441,24 +397,13 @@ pub(super) async fn mixed(args: &MixedArgs) -> Result<bool, Failure> {
     measure("mixed", load, &plan, make, extra).await
 }
 
-/// A read of all keys with the load's prefix.
-fn all_keys(args: &LoadArgs) -> wire::RangeRequest {
-    let (key, range_end) = (args.prefix.clone().into(), prefix_end(args.prefix.as_bytes()));
-    wire::RangeRequest { key, range_end, ..Default::default() }
-}
-
 pub(super) async fn fill(args: &FillArgs) -> Result<bool, Failure> {
     let load = &args.load;
     let (keys, values) = (load.keys()?, load.values());
     let next = Rc::new(Cell::new(0));
     let make = |slot| Fill {
-        keys: keys.clone(),
-        values: values.clone(),
-        random: slot_random(load.seed, slot),
-        keys_per_txn: args.keys_per_txn,
         is_scattered: args.scattered,
-        lease: 0,
-        next: Rc::clone(&next),
+        ..Fill::new(&keys, &values, slot_random(load.seed, slot), args.keys_per_txn, &next)
     };
     let whole = load.keys.div_ceil(args.keys_per_txn);
     let plan = load.plan(Some(whole));

@@ -7,6 +7,7 @@ use clap::Args;
 use super::{positive, print};
 use crate::client::{Endpoint, Failure};
 use crate::load::driver::{Limit, Plan};
+use crate::load::payload::Values;
 use crate::load::process::Processes;
 use crate::values::Content;
 use crate::watch::crowd::Shape;
@@ -110,8 +111,7 @@ pub(super) async fn watch(args: &WatchArgs) -> Result<bool, Failure> {
         },
         progress: args.progress,
         key_bytes: args.key_size,
-        values: args.values,
-        value_bytes: args.value_size,
+        values: Values::of(args.values, args.value_size, args.seed),
         keys: args.keys,
         seed: args.seed,
         lost_after: LOST_AFTER,

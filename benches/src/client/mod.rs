@@ -4,13 +4,14 @@
 //! reconnect, retry or time out: whoever measures wants to see each failure.
 //!
 //! Reading order: [`wire`] (messages), [`failure`], [`coalesce`] (one write system call for a batch of frames),
-//! `tls`, [`connection`] (unary calls), [`stream`] (watch), [`fields`] (answers read in place), [`skim`] (long lists).
+//! `tls`, [`connection`] (unary calls), `requests`, [`stream`] (watch), [`fields`] (answers read in place),
+//! [`skim`] (long lists).
 
 pub(crate) mod coalesce;
 pub(crate) mod connection;
 pub(crate) mod failure;
 pub(crate) mod fields;
-mod revision;
+mod requests;
 #[cfg(test)]
 pub(crate) mod scripted;
 pub(crate) mod skim;
@@ -20,4 +21,4 @@ pub(crate) mod wire;
 
 pub(crate) use connection::{Connection, Endpoint};
 pub(crate) use failure::Failure;
-pub(crate) use revision::head_revision;
+pub(crate) use requests::head_revision;

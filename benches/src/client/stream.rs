@@ -8,7 +8,7 @@ use super::failure::Failure;
 use super::wire::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse, frame, path};
 
 /// Takes the next whole gRPC message off `received`; `None` if it has not come yet.
-fn next_message(received: &mut BytesMut) -> Option<Bytes> {
+pub(crate) fn next_message(received: &mut BytesMut) -> Option<Bytes> {
     let len = framed_len(received).filter(|len| *len <= received.len())?;
     received.advance(5);
     Some(received.split_to(len - 5).freeze())

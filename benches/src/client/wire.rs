@@ -1,7 +1,7 @@
 //! The etcd messages that the tool sends and reads, as protobuf structs.
 //!
 //! Only the fields in use are declared; others are skipped when decoding. A protobuf `oneof` is written here as several
-//! optional fields of which one is set: the bytes are the same.
+//! optional fields of which one is set: the bytes are the same. A message without fields is `()`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -124,6 +124,14 @@ pub(crate) struct RangeRequest {
     pub(crate) count_only: bool,
 }
 
+impl RangeRequest {
+    /// A read of all keys that begin with `prefix`.
+    pub(crate) fn prefix(prefix: &str) -> Self {
+        let (key, range_end) = (Bytes::copy_from_slice(prefix.as_bytes()), prefix_end(prefix.as_bytes()));
+        RangeRequest { key, range_end, ..Default::default() }
+    }
+}
+
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct RangeResponse {
     #[prost(message, optional, tag = "1")]
@@ -165,6 +173,14 @@ pub(crate) struct DeleteRangeRequest {
     pub(crate) key: Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub(crate) range_end: Bytes,
+}
+
+impl DeleteRangeRequest {
+    /// A deletion of all keys that begin with `prefix`.
+    pub(crate) fn prefix(prefix: &str) -> Self {
+        let (key, range_end) = (Bytes::copy_from_slice(prefix.as_bytes()), prefix_end(prefix.as_bytes()));
+        DeleteRangeRequest { key, range_end }
+    }
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -243,6 +259,17 @@ pub(crate) struct TxnResponse {
     pub(crate) succeeded: bool,
     #[prost(message, repeated, tag = "3")]
     pub(crate) responses: Vec<ResponseOp>,
+}
+
+impl TxnResponse {
+    /// The key's mod revision after a [`guarded`] write; 0 if the guard failed because the key does not exist.
+    pub(crate) fn mod_revision(&self) -> i64 {
+        if self.succeeded {
+            return revision_of(&self.header);
+        }
+        let read = self.responses.first().and_then(|response| response.range.as_ref());
+        read.and_then(|range| range.kvs.first()).map_or(0, |kv| kv.mod_revision)
+    }
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -343,9 +370,6 @@ pub(crate) struct SetListResponse {
     pub(crate) moves: Vec<Bytes>,
 }
 
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct DefragmentRequest {}
-
 /// `action` 0 lists the active alarms.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct AlarmRequest {
@@ -370,9 +394,6 @@ pub(crate) struct AlarmResponse {
     #[prost(message, repeated, tag = "2")]
     pub(crate) alarms: Vec<AlarmMember>,
 }
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct SnapshotRequest {}
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct WatchCreateRequest {

@@ -9,7 +9,6 @@
 
 use std::time::{Duration, Instant};
 
-use prost::Message as _;
 use serde_json::{Value, json};
 
 use super::members::Members;
@@ -17,7 +16,7 @@ use super::runner::Options;
 use super::samples::Side;
 use super::trial;
 use crate::beside::background::space_is_back;
-use crate::client::wire::{self, frame, path, prefix_end};
+use crate::client::wire::{self, path};
 use crate::client::{Connection, Endpoint, Failure, head_revision};
 use crate::clock;
 use crate::load::process::{Meter, Processes};
@@ -175,14 +174,15 @@ impl Storm {
 
 /// Deletes the storm's keys, compacts, and waits until no alarm is active.
 async fn clean_up(side: Side, members: &Members, endpoint: &Endpoint) -> Result<(), Failure> {
-    let range_end = prefix_end(CONFIG_MAPS.as_bytes());
-    let delete = wire::DeleteRangeRequest { key: CONFIG_MAPS.into(), range_end };
-    retry("deleting the storm's keys", async || call(endpoint, path::DELETE_RANGE, &delete).await).await?;
+    let delete = wire::DeleteRangeRequest::prefix(CONFIG_MAPS);
+    retry("deleting the storm's keys", async || endpoint.call::<()>(path::DELETE_RANGE, &delete).await)
+        .await?;
     let compact = async || {
         let revision = head_revision(endpoint).await?;
-        match call(endpoint, path::COMPACT, &wire::CompactionRequest { revision, physical: true }).await {
+        match endpoint.call::<()>(path::COMPACT, &wire::CompactionRequest { revision, physical: true }).await
+        {
             // An earlier attempt timed out, but took effect.
-            Ok(_) | Err(Failure::Status { code: OUT_OF_RANGE, .. }) => Ok(()),
+            Ok(()) | Err(Failure::Status { code: OUT_OF_RANGE, .. }) => Ok(()),
             Err(failure) => Err(failure),
         }
     };
@@ -193,14 +193,14 @@ async fn clean_up(side: Side, members: &Members, endpoint: &Endpoint) -> Result<
             let endpoint = &members.endpoint(port);
             let defragment = async || {
                 space_is_back(&mut Connection::open(endpoint).await?).await?;
-                call(endpoint, path::DEFRAGMENT, &wire::DefragmentRequest {}).await
+                endpoint.call::<()>(path::DEFRAGMENT, &()).await
             };
             retry("defragmenting", defragment).await?;
         }
         let disarm = async || {
             for wire::AlarmMember { member_id, alarm } in alarms(endpoint).await? {
                 let request = wire::AlarmRequest { action: wire::ALARM_DEACTIVATE, member_id, alarm };
-                call(endpoint, path::ALARM, &request).await?;
+                endpoint.call::<()>(path::ALARM, &request).await?;
             }
             Ok(())
         };
@@ -215,17 +215,7 @@ async fn clean_up(side: Side, members: &Members, endpoint: &Endpoint) -> Result<
 
 /// The cluster's active alarms.
 async fn alarms(endpoint: &Endpoint) -> Result<Vec<wire::AlarmMember>, Failure> {
-    let response = call(endpoint, path::ALARM, &wire::AlarmRequest::default()).await?;
-    Ok(wire::AlarmResponse::decode(response)?.alarms)
-}
-
-/// Sends one request on a new connection.
-async fn call(
-    endpoint: &Endpoint,
-    path: &'static str,
-    request: &impl prost::Message,
-) -> Result<bytes::Bytes, Failure> {
-    Connection::open(endpoint).await?.unary(path, frame(request)).await
+    Ok(endpoint.call::<wire::AlarmResponse>(path::ALARM, &wire::AlarmRequest::default()).await?.alarms)
 }
 
 /// Repeats a step until it succeeds, for at most [`TIMEOUT`]: a server may still time out or elect a leader

@@ -77,4 +77,14 @@ mod tests {
         assert_eq!(read.since(read).flushes, 0.0);
         assert_eq!(Upkeep::read("etcd_server_has_leader 1\n"), None);
     }
+
+    #[test]
+    fn a_metric_is_summed_over_its_labels() {
+        let metrics =
+            "# TYPE sent counter\nsent{To=\"a\"} 1.5e+03\nsent{To=\"b\"} 2\nsent_failures 9\nlogged 4\n";
+        assert_eq!(
+            ["sent", "logged", "log"].map(|name| metric_sum(metrics, name)),
+            [Some(1502.0), Some(4.0), None]
+        );
+    }
 }

@@ -13,7 +13,7 @@ use super::tally::{Tally, add};
 use crate::client::fields::range_answer;
 use crate::client::skim::Skimmer;
 use crate::client::stream::answers;
-use crate::client::wire::{self, RangeRequest, RequestOp, frame, path, prefix_end};
+use crate::client::wire::{self, RangeRequest, RequestOp, frame, path};
 use crate::client::{Connection, Failure};
 use crate::clock;
 use crate::watch::crowd::Seen;
@@ -86,6 +86,11 @@ impl Callers {
         }
     }
 
+    /// Decodes a response, or counts an error.
+    fn decoded<R: Message + Default>(&self, kind: &str, response: Bytes) -> Option<R> {
+        R::decode(response).map_err(|error| self.tally.error(kind, &error.into())).ok()
+    }
+
     /// Sends a guarded write, and updates the object's revision from the response. Returns whether the guard
     /// held.
     async fn write(&self, kind: &'static str, object: &Object, expected: i64, then: RequestOp) -> bool {
@@ -93,22 +98,10 @@ impl Callers {
         let Some(answer) = self.call(kind, true, object.resource.place(), path::TXN, request).await else {
             return false;
         };
-        let answer = match wire::TxnResponse::decode(answer) {
-            Ok(answer) => answer,
-            Err(error) => {
-                self.tally.error(kind, &error.into());
-                return false;
-            }
-        };
-        let revision = wire::revision_of(&answer.header);
-        self.head.set(self.head.get().max(revision));
-        if answer.succeeded {
-            object.revision.set(revision);
-        } else {
-            add(&self.tally.conflicts, 1);
-            let read = answer.responses.first().and_then(|response| response.range.as_ref());
-            object.revision.set(read.and_then(|range| range.kvs.first()).map_or(0, |kv| kv.mod_revision));
-        }
+        let Some(answer) = self.decoded::<wire::TxnResponse>(kind, answer) else { return false };
+        self.head.set(self.head.get().max(wire::revision_of(&answer.header)));
+        object.revision.set(answer.mod_revision());
+        add(&self.tally.conflicts, u64::from(!answer.succeeded));
         answer.succeeded
     }
 
@@ -149,13 +142,7 @@ impl Callers {
         const KIND: &str = "lease grant";
         let request = frame(&wire::LeaseGrantRequest { id: 0, ttl_seconds });
         let answer = self.call(KIND, true, resource.place(), path::LEASE_GRANT, request).await?;
-        match wire::LeaseGrantResponse::decode(answer) {
-            Ok(answer) => Some(answer.id),
-            Err(error) => {
-                self.tally.error(KIND, &error.into());
-                None
-            }
-        }
+        Some(self.decoded::<wire::LeaseGrantResponse>(KIND, answer)?.id)
     }
 
     /// Compacts history up to `revision`.
@@ -167,13 +154,7 @@ impl Callers {
     /// Lists a resource as kube-apiserver's consistency check does: RangeStreams of 10,000 rows at one
     /// revision.
     pub(crate) async fn list(&self, kind: &'static str, mut connection: Connection, place: usize) {
-        let prefix = &self.prefixes[place];
-        let mut request = RangeRequest {
-            key: Bytes::copy_from_slice(prefix.as_bytes()),
-            range_end: prefix_end(prefix.as_bytes()),
-            limit: LIST_ROWS,
-            ..RangeRequest::default()
-        };
+        let mut request = RangeRequest { limit: LIST_ROWS, ..RangeRequest::prefix(&self.prefixes[place]) };
         let begun = clock::now();
         loop {
             match self.stream(&mut connection, &request).await {

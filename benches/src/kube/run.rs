@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use prost::Message;
 use rand::rngs::StdRng;
 use tokio::sync::SetOnce;
 
@@ -17,7 +16,7 @@ use super::rates::{Action, Arrivals, CUSTOM_ONE_IN, Cluster, EVENTS_BY_POD, OTHE
 use super::report::Report;
 use super::stretch::Stretches;
 use super::tally::{API_SERVER_START, Tally};
-use crate::client::wire::{self, PutRequest, RequestOp, TxnRequest, frame, path, prefix_end};
+use crate::client::wire::{self, PutRequest, RequestOp, TxnRequest, frame, path};
 use crate::client::{Connection, Endpoint, Failure};
 use crate::clock;
 use crate::load::payload::slot_random;
@@ -144,8 +143,8 @@ async fn write(
                 };
                 let success = batch.iter().map(put).collect();
                 let request = TxnRequest { success, ..TxnRequest::default() };
-                let answer = connection.unary(path::TXN, frame(&request)).await?;
-                let revision = wire::revision_of(&wire::TxnResponse::decode(answer)?.header);
+                let response: wire::TxnResponse = connection.call(path::TXN, &request).await?;
+                let revision = wire::revision_of(&response.header);
                 batch.iter().for_each(|object| object.revision.set(revision));
             }
         }));
@@ -198,12 +197,9 @@ impl Filled {
         let contents = Rc::new(Contents::new(options.content, options.seed));
         let begun = clock::now();
         let mut connection = Connection::open(&options.endpoint).await?;
-        let delete =
-            wire::DeleteRangeRequest { key: REGISTRY.into(), range_end: prefix_end(REGISTRY.as_bytes()) };
-        connection.unary(path::DELETE_RANGE, frame(&delete)).await?;
-        let grant =
-            frame(&wire::LeaseGrantRequest { id: 0, ttl_seconds: options.cluster.event_ttl_seconds.into() });
-        let lease = wire::LeaseGrantResponse::decode(connection.unary(path::LEASE_GRANT, grant).await?)?.id;
+        connection.unary(path::DELETE_RANGE, frame(&wire::DeleteRangeRequest::prefix(REGISTRY))).await?;
+        let grant = wire::LeaseGrantRequest { id: 0, ttl_seconds: options.cluster.event_ttl_seconds.into() };
+        let wire::LeaseGrantResponse { id: lease } = connection.call(path::LEASE_GRANT, &grant).await?;
 
         let (mut first, mut rest) = (Vec::new(), Vec::new());
         for objects in &objects {
@@ -328,17 +324,8 @@ async fn arrive(
     }
     stretches.end_if_due(&callers.tally, &callers.seen.delivery, end).await;
     callers.stop.set(()).expect("a run ends once");
-    match storm?.await {
-        Ok(Ok(crowd)) => Some(crowd),
-        Ok(Err(failure)) => {
-            callers.tally.error("storm", &failure);
-            None
-        }
-        Err(error) => {
-            callers.tally.error("storm", &Failure::Transport(error.to_string()));
-            None
-        }
-    }
+    let restarted = storm?.await.unwrap_or_else(|error| Err(Failure::Transport(error.to_string())));
+    restarted.inspect_err(|failure| callers.tally.error("storm", failure)).ok()
 }
 
 /// Fills the store, and runs the load.

@@ -7,27 +7,23 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use prost::Message as _;
 use tokio::time::{sleep, timeout};
 
 use super::Result;
 use super::cluster::{Cluster, State};
 use super::workload::{RANGE_STARTS, REQUEST_TIMEOUT, RETRY_PAUSE, VALUE_BYTES, Workload};
-use crate::client::wire::{self, WatchCreateRequest, frame, path, prefix_end};
-use crate::client::{Connection, Endpoint, Failure, stream};
+use crate::client::wire::{self, WatchCreateRequest};
+use crate::client::{Connection, Failure, stream};
 use crate::rounds::check;
 use crate::rounds::follower::Follower;
 use crate::rounds::history::History;
-use crate::rounds::names::{PREFIX, row};
-use crate::rounds::record::{Finding, KeyId, Row};
+use crate::rounds::names::{Listing, list};
+use crate::rounds::record::Finding;
 
 /// An intact majority acknowledges writes within this time of a fault.
 pub(super) const MAJORITY_BOUND: Duration = Duration::from_secs(20);
 /// A member serves within this time of its start or the end of its fault, even if it must copy a store.
 pub(super) const MEMBER_BOUND: Duration = Duration::from_secs(60);
-
-/// A revision, and all keys at it.
-pub(super) type Listing = (i64, Vec<(KeyId, Row)>);
 
 /// Checks that each intact member acknowledges a put, and that each range accepts one.
 pub(super) async fn intact_members_serve(
@@ -51,7 +47,7 @@ pub(super) async fn first_list(cluster: &mut Cluster, number: u16) -> Result<Lis
     let (endpoint, last_failure) = (cluster.network.endpoint(number), RefCell::new(String::new()));
     let retried = async {
         loop {
-            match timeout(REQUEST_TIMEOUT, list(&endpoint, false)).await {
+            match timeout(REQUEST_TIMEOUT, list(&endpoint, 0, false)).await {
                 Ok(Ok(listing)) => return listing,
                 Ok(Err(failure)) => last_failure.replace(failure.to_string()),
                 Err(_) => last_failure.replace("no response".to_owned()),
@@ -103,7 +99,7 @@ pub(super) async fn standbys_follow(cluster: &mut Cluster, workload: &Workload) 
         let endpoint = cluster.network.endpoint(number);
         let reached = async {
             loop {
-                match timeout(REQUEST_TIMEOUT, list(&endpoint, true)).await {
+                match timeout(REQUEST_TIMEOUT, list(&endpoint, 0, true)).await {
                     Ok(Ok(listing)) if !listing.as_ref().is_ok_and(|it| it.0 < seen) => return listing,
                     _ => sleep(RETRY_PAUSE).await,
                 }
@@ -194,19 +190,6 @@ pub(super) fn history(workload: &Workload) -> History {
     let mut history = History::with_rows(workload.base.0, &workload.base.1);
     history.append(&workload.watcher.borrow().events);
     history
-}
-
-/// Lists all keys. A response that is wrong in itself is the inner error.
-pub(super) async fn list(
-    endpoint: &Endpoint,
-    serializable: bool,
-) -> std::result::Result<Result<Listing>, Failure> {
-    let (key, range_end) = (PREFIX.into(), prefix_end(PREFIX.as_bytes()));
-    let request = frame(&wire::RangeRequest { key, range_end, serializable, ..Default::default() });
-    let response =
-        wire::RangeResponse::decode(Connection::open(endpoint).await?.unary(path::RANGE, request).await?)?;
-    let rows: Result<_> = response.kvs.iter().map(row).collect();
-    Ok(rows.map(|rows| (wire::revision_of(&response.header), rows)))
 }
 
 /// Waits for the watcher, and reports what the clients have found by themselves.

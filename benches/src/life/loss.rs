@@ -16,7 +16,7 @@ use super::run::Life;
 use super::workload::{REQUEST_TIMEOUT, RETRY_PAUSE};
 use super::{Result, disk, start_process};
 use crate::clock;
-use crate::rounds::names::PREFIX;
+use crate::rounds::names::{PREFIX, list};
 use crate::rounds::record::Finding;
 
 /// A recovered cluster grows to this size.
@@ -73,8 +73,7 @@ impl Life {
         }
         self.cluster.sleep(Duration::from_millis(self.random.random_range(0..1000))).await?;
         for (endpoint, served) in self.cluster.endpoints(&survivors).iter().zip(&mut served) {
-            if let Ok(Ok(listing)) = tokio::time::timeout(REQUEST_TIMEOUT, checks::list(endpoint, true)).await
-            {
+            if let Ok(Ok(listing)) = tokio::time::timeout(REQUEST_TIMEOUT, list(endpoint, 0, true)).await {
                 *served = listing?.0.max(*served);
             }
         }

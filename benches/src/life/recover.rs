@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use rand::Rng;
 
-use super::checks::{self, Listing, MEMBER_BOUND};
+use super::checks::{self, MEMBER_BOUND};
 use super::cluster::Kind;
 use super::loss::{Loss, Remedy};
 use super::plan::{Step, pick};
@@ -22,6 +22,7 @@ use super::run::Life;
 use super::tools::{number_after, unexpected};
 use super::{Result, disk, kept, setup_failed};
 use crate::launch::path_flag;
+use crate::rounds::names::Listing;
 use crate::rounds::record::Finding;
 
 /// A recovery renames about this many files into the data directory, from its commit to the new identity, and

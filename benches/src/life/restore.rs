@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use rand::Rng;
 use rand::seq::SliceRandom;
 
-use super::checks::{Listing, MEMBER_BOUND};
+use super::checks::MEMBER_BOUND;
 use super::cluster::Kind;
 use super::plan::pick;
 use super::run::Life;
@@ -22,6 +22,7 @@ use super::workload::{REQUEST_TIMEOUT, Workload, renewed};
 use super::{Result, checks, disk};
 use crate::launch::path_flag;
 use crate::rounds::check;
+use crate::rounds::names::Listing;
 use crate::rounds::record::Finding;
 
 /// The bump where the default one is not available.

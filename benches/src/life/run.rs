@@ -25,6 +25,7 @@ use crate::cli::LifeArgs;
 use crate::clock;
 use crate::compare::conditions::certificates;
 use crate::load::payload::slot_random;
+use crate::rounds::names::Listing;
 use crate::rounds::record::Finding;
 
 /// The state of a run, which all procedures share.
@@ -173,7 +174,7 @@ impl Life {
     async fn revoke_lease(&mut self) -> Result {
         self.stop_clients();
         let number = self.cluster.numbers()[0];
-        let has_key = |(_, rows): checks::Listing| rows.iter().any(|(key, _)| *key == LEASED_KEY);
+        let has_key = |(_, rows): Listing| rows.iter().any(|(key, _)| *key == LEASED_KEY);
         if !has_key(checks::first_list(&mut self.cluster, number).await?) {
             return Err(Finding::new("lease", "its key is gone"));
         }

@@ -9,8 +9,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use prost::Message as _;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::task::JoinSet;
@@ -109,12 +107,9 @@ impl Workload {
 
     /// Grants the lease and attaches its key, with retries.
     pub(super) async fn grant(&self, endpoint: &Endpoint) {
-        let (grant, endpoints) = (
-            wire::LeaseGrantRequest { ttl_seconds: LEASE_TTL_SECONDS, id: LEASE_ID },
-            std::slice::from_ref(endpoint),
-        );
+        let grant = wire::LeaseGrantRequest { ttl_seconds: LEASE_TTL_SECONDS, id: LEASE_ID };
         loop {
-            retry(endpoints, path::LEASE_GRANT, frame(&grant), "lease already exists").await;
+            retry(std::slice::from_ref(endpoint), path::LEASE_GRANT, &grant, "lease already exists").await;
             if let Ok(Ok(())) = timeout(REQUEST_TIMEOUT, self.attach(endpoint)).await {
                 return;
             }
@@ -123,20 +118,15 @@ impl Workload {
 
     /// Revokes the lease, with retries. The clients must have stopped.
     pub(super) async fn revoke(&self, endpoints: &[Endpoint]) {
-        retry(
-            endpoints,
-            path::LEASE_REVOKE,
-            frame(&wire::LeaseRevokeRequest { id: LEASE_ID }),
-            "lease not found",
-        )
-        .await;
+        retry(endpoints, path::LEASE_REVOKE, &wire::LeaseRevokeRequest { id: LEASE_ID }, "lease not found")
+            .await;
     }
 
     /// Compacts at a revision that the watcher has reached, with retries.
     pub(super) async fn compact(&self, endpoints: &[Endpoint], revision: i64) {
         self.compacted.set(revision);
-        let request = frame(&wire::CompactionRequest { revision, physical: false });
-        retry(endpoints, path::COMPACT, request, "has been compacted").await;
+        let request = wire::CompactionRequest { revision, physical: false };
+        retry(endpoints, path::COMPACT, &request, "has been compacted").await;
     }
 
     /// Forgets what the clients saw after `revision`: those writes may be lost, and their revisions issued
@@ -167,9 +157,8 @@ impl Workload {
         let write = self.recorder.next_write();
         let place = self.recorder.begin(Action::Put { key: LEASED_KEY, write });
         let (key, value) = (key_name(LEASED_KEY), value_of(write, VALUE_BYTES));
-        let request = frame(&wire::PutRequest { key, value, lease: LEASE_ID });
-        let response =
-            wire::PutResponse::decode(Connection::open(endpoint).await?.unary(path::PUT, request).await?)?;
+        let response: wire::PutResponse =
+            endpoint.call(path::PUT, &wire::PutRequest { key, value, lease: LEASE_ID }).await?;
         self.recorder.end(place, Outcome::Wrote { revision: wire::revision_of(&response.header) });
         Ok(())
     }
@@ -243,11 +232,10 @@ impl Workload {
 
 /// Sends a request until it succeeds, or fails with the message `done`, which shows that an earlier attempt
 /// took effect.
-async fn retry(endpoints: &[Endpoint], path: &'static str, request: Bytes, done: &str) {
+async fn retry(endpoints: &[Endpoint], path: &'static str, request: &impl prost::Message, done: &str) {
     for endpoint in endpoints.iter().cycle() {
-        let call = async { Connection::open(endpoint).await?.unary(path, request.clone()).await };
-        match timeout(REQUEST_TIMEOUT, call).await {
-            Ok(Ok(_)) => return,
+        match timeout(REQUEST_TIMEOUT, endpoint.call(path, request)).await {
+            Ok(Ok(())) => return,
             Ok(Err(Failure::Status { message, .. })) if message.contains(done) => return,
             _ => sleep(RETRY_PAUSE).await,
         }

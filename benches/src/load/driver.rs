@@ -107,6 +107,14 @@ impl Tally {
     pub(crate) fn failed(&self) -> u64 {
         self.errors.values().sum()
     }
+
+    /// The tally itself, or an error if any operation failed.
+    pub(crate) fn without_failures(self) -> Result<Tally, Failure> {
+        if self.failed() > 0 {
+            return Err(Failure::Transport(format!("requests failed: {:?}", self.errors)));
+        }
+        Ok(self)
+    }
 }
 
 /// Opens the connections of a plan.
@@ -114,11 +122,7 @@ impl Tally {
 /// # Errors
 /// The first connection's that fails.
 pub(crate) async fn connect(plan: &Plan) -> Result<Vec<Connection>, Failure> {
-    let mut connections = Vec::with_capacity(plan.connections);
-    for _ in 0..plan.connections {
-        connections.push(Connection::open(&plan.endpoint).await?);
-    }
-    Ok(connections)
+    plan.endpoint.connect(plan.connections).await
 }
 
 /// What the slots share.

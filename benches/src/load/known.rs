@@ -2,6 +2,7 @@
 //! update of each key would only read, which would favour a slower server.
 
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 
 use super::payload::Keys;
 use crate::client::wire::{RangeRequest, RangeResponse, path};
@@ -12,6 +13,7 @@ const PAGE: i64 = 10_000;
 
 /// The last known mod revision of each key, shared by all slots.
 pub(crate) struct KnownRevisions {
+    pub(super) keys: Keys,
     /// By key index; 0 is "does not exist".
     revisions: RefCell<Vec<i64>>,
     /// Updates whose compare failed, so that they only read.
@@ -19,15 +21,15 @@ pub(crate) struct KnownRevisions {
 }
 
 impl KnownRevisions {
-    /// Reads the mod revisions of `keys`, which are in the range `all`.
+    /// Reads the mod revisions of `keys`.
     ///
     /// # Errors
     /// If a request fails.
-    pub(crate) async fn read(endpoint: &Endpoint, keys: &Keys, all: RangeRequest) -> Result<Self, Failure> {
+    pub(crate) async fn read(endpoint: &Endpoint, keys: &Keys) -> Result<Rc<Self>, Failure> {
         let count = usize::try_from(keys.count).expect("a vector of that many keys fits the memory");
         let mut revisions = vec![0; count];
         let mut connection = Connection::open(endpoint).await?;
-        let mut request = RangeRequest { keys_only: true, limit: PAGE, ..all };
+        let mut request = RangeRequest { keys_only: true, limit: PAGE, ..keys.range() };
         loop {
             let answer: RangeResponse = connection.call(path::RANGE, &request).await?;
             for kv in &answer.kvs {
@@ -40,7 +42,8 @@ impl KnownRevisions {
                 _ => break,
             }
         }
-        Ok(KnownRevisions { revisions: RefCell::new(revisions), compares_failed: Cell::new(0) })
+        let (keys, revisions) = (keys.clone(), RefCell::new(revisions));
+        Ok(Rc::new(KnownRevisions { keys, revisions, compares_failed: Cell::new(0) }))
     }
 
     pub(super) fn of(&self, index: usize) -> i64 {
@@ -81,7 +84,7 @@ mod tests {
         ];
         let endpoint = serve(move |number, _| Answer::body(vec![pages[number as usize % 2].clone()])).await;
         let keys = Keys::new("/k/", 5, 3).expect("there is room");
-        let known = KnownRevisions::read(&endpoint, &keys, RangeRequest::default()).await.expect("two pages");
+        let known = KnownRevisions::read(&endpoint, &keys).await.expect("two pages");
         assert_eq!([0, 1, 2].map(|index| known.of(index)), [5, 0, 7]);
     }
 }

@@ -140,17 +140,12 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::client::wire::{KeyValue, RangeResponse, ResponseHeader, prefix_end};
+    use crate::client::wire::{KeyValue, RangeResponse, ResponseHeader};
     use crate::load::payload::slot_random;
 
     fn pages(choice: Choice) -> Pages {
-        let first = RangeRequest {
-            key: "/k/".into(),
-            range_end: prefix_end(b"/k/"),
-            limit: 2,
-            ..RangeRequest::default()
-        };
         let keys = Keys::new("/k/", 6, 100).expect("there is room");
+        let first = RangeRequest { limit: 2, ..keys.range() };
         Pages::new(first, choice, keys, slot_random(1, 0), Rc::default())
     }
 

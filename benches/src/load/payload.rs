@@ -8,7 +8,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
 use crate::client::Failure;
-use crate::values::{Generator, Kind, POD_VERSIONS};
+use crate::client::wire::RangeRequest;
+use crate::values::{Content, Generator, Kind, POD_VERSIONS};
 
 /// Bytes of the buffer that values are cut from; small enough to stay in a core's cache.
 const POOL_BYTES: usize = 1 << 20;
@@ -40,6 +41,11 @@ impl Keys {
                 "--key-size {size} has no room for the prefix `{prefix}` and {needed} digits"
             ))),
         }
+    }
+
+    /// A read of all keys with the prefix.
+    pub(crate) fn range(&self) -> RangeRequest {
+        RangeRequest::prefix(&self.prefix)
     }
 
     /// The index of a key, if it is one of these.
@@ -89,7 +95,15 @@ impl Values {
         Values::from_pool(POOL_BYTES, size, seed)
     }
 
-    /// The same, from a buffer so large that a dictionary does not help.
+    /// Pods, or random values of `size` bytes.
+    pub(crate) fn of(content: Content, size: usize, seed: u64) -> Self {
+        match content {
+            Content::Realistic => Values::pods(seed),
+            Content::Random => Values::new(size, seed),
+        }
+    }
+
+    /// Random values from a buffer so large that a dictionary does not help.
     pub(crate) fn unlearnable(size: usize, seed: u64) -> Self {
         Values::from_pool(UNLEARNABLE_POOL_BYTES, size, seed)
     }

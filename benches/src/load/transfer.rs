@@ -73,9 +73,7 @@ pub(crate) async fn open_accounts(connection: &mut Connection, accounts: u32) ->
 /// # Errors
 /// If they have not, or the request fails.
 pub(crate) async fn check_sum(connection: &mut Connection, accounts: u32) -> Result<(), Failure> {
-    let range_end = wire::prefix_end(PREFIX.as_bytes());
-    let request = wire::RangeRequest { key: PREFIX.into(), range_end, ..Default::default() };
-    let all: wire::RangeResponse = connection.call(path::RANGE, &request).await?;
+    let all: wire::RangeResponse = connection.call(path::RANGE, &wire::RangeRequest::prefix(PREFIX)).await?;
     let sum = all.kvs.iter().map(balance).sum::<Result<i64, _>>()?;
     let want = OPENING_BALANCE * i64::from(accounts);
     if sum == want {

@@ -40,6 +40,12 @@ pub(crate) struct Put {
     pub(crate) framer: Framer,
 }
 
+impl Put {
+    pub(crate) fn new(keys: &Keys, values: &Values, random: StdRng) -> Self {
+        Put { keys: keys.clone(), values: values.clone(), random, lease: 0, framer: Framer::default() }
+    }
+}
+
 impl Work for Put {
     async fn call(&mut self, connection: &mut Connection) -> Result<u64, Failure> {
         let index = self.random.random_range(0..self.keys.count);
@@ -75,33 +81,47 @@ impl Work for Login {
 /// kube-apiserver's update: if the mod revision is the one known, put, else read. Each slot has keys of its own, so a
 /// compare fails only if another client has written the key.
 pub(crate) struct Update {
-    pub(crate) keys: Keys,
-    pub(crate) values: Values,
-    pub(crate) random: StdRng,
-    pub(crate) known: Rc<KnownRevisions>,
-    pub(crate) slot: u64,
-    pub(crate) slots: u64,
-    pub(crate) framer: Framer,
+    known: Rc<KnownRevisions>,
+    values: Values,
+    random: StdRng,
+    slot: u64,
+    slots: u64,
+    framer: Framer,
+}
+
+impl Update {
+    /// The updates of number `slot` among `slots`, to the keys whose revisions are `known`.
+    pub(crate) fn new(
+        known: &Rc<KnownRevisions>,
+        values: &Values,
+        random: StdRng,
+        slot: usize,
+        slots: usize,
+    ) -> Self {
+        let (slot, slots) = ((slot % slots) as u64, slots as u64);
+        Update {
+            known: Rc::clone(known),
+            values: values.clone(),
+            random,
+            slot,
+            slots,
+            framer: Framer::default(),
+        }
+    }
 }
 
 impl Work for Update {
     async fn call(&mut self, connection: &mut Connection) -> Result<u64, Failure> {
-        let own = (self.keys.count - self.slot).div_ceil(self.slots);
+        let own = (self.known.keys.count - self.slot).div_ceil(self.slots);
         let index = self.slot + self.slots * self.random.random_range(0..own);
         let at = usize::try_from(index).expect("the index of a vector");
         let expected = self.known.of(at);
         let value = self.values.of_key(index, &mut self.random);
-        let request = wire::update_request(self.keys.key(index), value, expected);
+        let request = wire::update_request(self.known.keys.key(index), value, expected);
         let answer = connection.unary(path::TXN, self.framer.frame(&request)).await?;
         let bytes = answer.len() as u64;
         let answer = wire::TxnResponse::decode(answer)?;
-        let revision = if answer.succeeded {
-            wire::revision_of(&answer.header)
-        } else {
-            let read = answer.responses.first().and_then(|response| response.range.as_ref());
-            read.and_then(|range| range.kvs.first()).map_or(0, |kv| kv.mod_revision)
-        };
-        self.known.learn(at, revision, !answer.succeeded);
+        self.known.learn(at, answer.mod_revision(), !answer.succeeded);
         Ok(bytes)
     }
 }
@@ -111,7 +131,13 @@ pub(crate) struct Get {
     pub(crate) keys: Keys,
     pub(crate) random: StdRng,
     pub(crate) serializable: bool,
-    pub(crate) framer: Framer,
+    framer: Framer,
+}
+
+impl Get {
+    pub(crate) fn new(keys: &Keys, random: StdRng, serializable: bool) -> Self {
+        Get { keys: keys.clone(), random, serializable, framer: Framer::default() }
+    }
 }
 
 impl Work for Get {
@@ -163,7 +189,7 @@ pub(crate) struct Snapshot;
 
 impl Work for Snapshot {
     async fn call(&mut self, connection: &mut Connection) -> Result<u64, Failure> {
-        connection.drain(path::SNAPSHOT, frame(&wire::SnapshotRequest {})).await
+        connection.drain(path::SNAPSHOT, frame(&())).await
     }
 }
 
@@ -206,6 +232,20 @@ pub(crate) struct Fill {
     pub(crate) lease: i64,
     /// The first key not yet taken by any slot.
     pub(crate) next: Rc<Cell<u64>>,
+}
+
+impl Fill {
+    /// In key order, and without a lease. All slots of a fill share `next`.
+    pub(crate) fn new(
+        keys: &Keys,
+        values: &Values,
+        random: StdRng,
+        keys_per_txn: u64,
+        next: &Rc<Cell<u64>>,
+    ) -> Self {
+        let (keys, values, next) = (keys.clone(), values.clone(), Rc::clone(next));
+        Fill { keys, values, random, keys_per_txn, is_scattered: false, lease: 0, next }
+    }
 }
 
 impl Work for Fill {

@@ -7,7 +7,8 @@ use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 
 use super::record::{Event, Finding, KeyId, Row, Stored, WriteId};
-use crate::client::wire;
+use crate::client::wire::{self, path};
+use crate::client::{Endpoint, Failure};
 
 /// All keys of the rounds begin so.
 pub(crate) const PREFIX: &str = "/keelson-rounds/";
@@ -38,6 +39,21 @@ fn write_of(value: &[u8]) -> Option<WriteId> {
     let digits = std::str::from_utf8(value.get(..VALUE_BYTES_MIN)?).ok()?;
     let write = WriteId::from_str_radix(digits, 16).ok()?;
     (value_of(write, value.len()) == value).then_some(write)
+}
+
+/// A revision, and all keys at it.
+pub(crate) type Listing = (i64, Vec<(KeyId, Row)>);
+
+/// Lists all keys at `revision`; 0 is the latest. A response that is wrong in itself is the inner error.
+pub(crate) async fn list(
+    endpoint: &Endpoint,
+    revision: i64,
+    serializable: bool,
+) -> Result<Result<Listing, Finding>, Failure> {
+    let request = wire::RangeRequest { revision, serializable, ..wire::RangeRequest::prefix(PREFIX) };
+    let response: wire::RangeResponse = endpoint.call(path::RANGE, &request).await?;
+    let rows: Result<_, _> = response.kvs.iter().map(row).collect();
+    Ok(rows.map(|rows| (wire::revision_of(&response.header), rows)))
 }
 
 /// Reads a key-value as a row of a known key.

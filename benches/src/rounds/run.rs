@@ -17,11 +17,11 @@ use tokio::task::JoinHandle;
 use super::check;
 use super::follower::Follower;
 use super::history::History;
-use super::names::{PREFIX, row};
-use super::record::{Call, Finding, KeyId, Outcome, Row};
+use super::names::{PREFIX, list};
+use super::record::{Call, Finding, Outcome};
 use super::writer::{Recorder, write};
 use crate::cli::{ServerArgs, WriterArgs};
-use crate::client::wire::{self, frame, path, prefix_end};
+use crate::client::wire::{self, path};
 use crate::client::{Connection, Endpoint, Failure, head_revision};
 use crate::launch::Process;
 use crate::load::payload::slot_random;
@@ -134,7 +134,9 @@ pub(crate) async fn run(options: &Options) -> Result<Summary, Failure> {
         return Err(Failure::Usage(reason));
     }
     run.restart().await?;
-    let base = clear(&options.endpoint).await?;
+    // Deletes what an earlier run left.
+    options.endpoint.call::<()>(path::DELETE_RANGE, &wire::DeleteRangeRequest::prefix(PREFIX)).await?;
+    let base = head_revision(&options.endpoint).await?;
     run.history = History::new(base);
     run.long = Follower::new(base + 1);
     for number in 1..=options.rounds {
@@ -146,14 +148,6 @@ pub(crate) async fn run(options: &Options) -> Result<Summary, Failure> {
     }
     run.verify_whole().await;
     Ok(run.finish())
-}
-
-/// Deletes what an earlier run left; returns the revision after it.
-async fn clear(endpoint: &Endpoint) -> Result<i64, Failure> {
-    let mut connection = Connection::open(endpoint).await?;
-    let request = wire::DeleteRangeRequest { key: PREFIX.into(), range_end: prefix_end(PREFIX.as_bytes()) };
-    connection.unary(path::DELETE_RANGE, frame(&request)).await?;
-    head_revision(endpoint).await
 }
 
 impl Run<'_> {
@@ -241,12 +235,9 @@ impl Run<'_> {
 
     /// Compacts to `base`. Returns whether that was acknowledged.
     async fn compact(&mut self, base: i64) -> bool {
-        let endpoint = self.options.endpoint.clone();
-        let acknowledged = tokio::time::timeout(COMPACT_TIMEOUT, async move {
-            let request = wire::CompactionRequest { revision: base, physical: false };
-            Connection::open(&endpoint).await?.unary(path::COMPACT, frame(&request)).await
-        });
-        let acknowledged = matches!(acknowledged.await, Ok(Ok(_)));
+        let request = wire::CompactionRequest { revision: base, physical: false };
+        let call = self.options.endpoint.call(path::COMPACT, &request);
+        let acknowledged = matches!(tokio::time::timeout(COMPACT_TIMEOUT, call).await, Ok(Ok(())));
         self.summary.compactions += u64::from(acknowledged);
         acknowledged
     }
@@ -326,8 +317,10 @@ impl Run<'_> {
     async fn lists(&mut self, base: i64, head: i64, compacted: bool) {
         let older = self.random.random_range(base.max(self.compacted)..=head.max(base));
         for revision in [head, older] {
-            match self.list(revision).await {
-                Ok(Ok(rows)) => self.summary.findings.extend(check::listed(&self.history, revision, &rows)),
+            match list(&self.options.endpoint, revision, false).await {
+                Ok(Ok((_, rows))) => {
+                    self.summary.findings.extend(check::listed(&self.history, revision, &rows))
+                }
                 Ok(Err(finding)) => self.summary.findings.push(finding),
                 Err(failure) => {
                     self.summary
@@ -337,20 +330,12 @@ impl Run<'_> {
             }
         }
         if compacted && self.compacted > 1 {
-            let answer = self.list(self.compacted - 1).await;
+            let answer = list(&self.options.endpoint, self.compacted - 1, false).await;
             if !matches!(answer, Err(Failure::Status { code: OUT_OF_RANGE, .. })) {
                 let detail = format!("{} was compacted, a list below it answers {answer:?}", self.compacted);
                 self.summary.findings.push(Finding::new("compacted", detail));
             }
         }
-    }
-
-    async fn list(&self, revision: i64) -> Result<Result<Vec<(KeyId, Row)>, Finding>, Failure> {
-        let (key, range_end) = (PREFIX.into(), prefix_end(PREFIX.as_bytes()));
-        let request = wire::RangeRequest { key, range_end, revision, ..Default::default() };
-        let mut connection = Connection::open(&self.options.endpoint).await?;
-        let answer: wire::RangeResponse = connection.call(path::RANGE, &request).await?;
-        Ok(answer.kvs.iter().map(row).collect())
     }
 
     /// The whole history once more, from the first revision that is kept.

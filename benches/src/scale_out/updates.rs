@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 
-use super::cluster::{Cluster, PREFIX, VALUE_BYTES};
-use crate::client::wire::{self, Framer, frame, path};
+use super::cluster::{Cluster, VALUE_BYTES};
+use crate::client::wire::{self, frame, path};
 use crate::client::{Connection, Failure};
 use crate::load::driver::{self, Limit, Plan, Tally};
 use crate::load::known::KnownRevisions;
@@ -35,9 +35,7 @@ impl<'a> Updates<'a> {
         let (keys, mut connections) = (&cluster.keys, cluster.connect().await?);
         let values = Values::new(VALUE_BYTES, 1);
         create_keys(&mut connections[0], keys, &values).await?;
-        let range_end = wire::prefix_end(PREFIX.as_bytes());
-        let all = wire::RangeRequest { key: PREFIX.into(), range_end, ..Default::default() };
-        let known = Rc::new(KnownRevisions::read(&cluster.endpoint(0), keys, all).await?);
+        let known = KnownRevisions::read(&cluster.endpoint(0), keys).await?;
         Ok(Updates { cluster, connections, known, values, loads: 0 })
     }
 
@@ -51,15 +49,8 @@ impl<'a> Updates<'a> {
             limit: Limit::Deadline(Duration::from_secs_f64(seconds)),
             rate: Some(rate),
         };
-        let update = |slot| Update {
-            keys: self.cluster.keys.clone(),
-            values: self.values.clone(),
-            random: slot_random(self.loads, slot),
-            known: Rc::clone(&self.known),
-            slot: slot as u64,
-            slots: CALLS as u64,
-            framer: Framer::default(),
-        };
+        let update =
+            |slot| Update::new(&self.known, &self.values, slot_random(self.loads, slot), slot, CALLS);
         driver::drive(&plan, &self.connections, update).await
     }
 

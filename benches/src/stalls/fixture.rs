@@ -174,8 +174,7 @@ impl Fixture {
 
     /// Fails unless every member counts `expected` keys under [`PREFIX`].
     pub(super) async fn expect_keys(&self, expected: u64) -> Result<(), Failure> {
-        let (key, range_end) = (PREFIX.into(), wire::prefix_end(PREFIX.as_bytes()));
-        let request = wire::RangeRequest { key, range_end, count_only: true, ..Default::default() };
+        let request = wire::RangeRequest { count_only: true, ..self.cluster.keys.range() };
         for (number, member) in (1..).zip(&self.members) {
             let wire::RangeResponse { count, .. } = member.clone().call(path::RANGE, &request).await?;
             if count as u64 != expected {

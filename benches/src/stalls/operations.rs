@@ -40,10 +40,7 @@ pub(super) async fn run(fixture: &Fixture, operation: Operation, start: &mut Ins
             Ok(())
         }
         Operation::Deletion => {
-            let request = wire::DeleteRangeRequest {
-                key: PREFIX.into(),
-                range_end: wire::prefix_end(PREFIX.as_bytes()),
-            };
+            let request = wire::DeleteRangeRequest::prefix(PREFIX);
             let wire::DeleteRangeResponse { deleted, .. } =
                 fixture.call(path::DELETE_RANGE, &request).await?;
             ensure(

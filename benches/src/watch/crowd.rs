@@ -166,10 +166,7 @@ impl Crowd {
     pub(crate) async fn gather(shape: &Shape) -> Result<Self, Failure> {
         let streams = shape.streams_used();
         let seen = Rc::new(Seen::new(streams));
-        let mut connections = Vec::with_capacity(shape.connections);
-        for _ in 0..shape.connections {
-            connections.push(Connection::open(&shape.endpoint).await?);
-        }
+        let mut connections = shape.endpoint.connect(shape.connections).await?;
         let mut requests = Vec::with_capacity(streams);
         for stream in 0..streams {
             let connection = &mut connections[stream % shape.connections];

@@ -17,7 +17,6 @@ use crate::load::driver::{self, Plan};
 use crate::load::payload::{Keys, Values, slot_random};
 use crate::load::process::{Meter, Processes};
 use crate::load::work::Work;
-use crate::values::Content;
 
 /// A put whose value contains its send time.
 struct StampedPut {
@@ -56,12 +55,10 @@ pub(crate) struct Options {
     /// Progress requests a second.
     pub(crate) progress: Option<f64>,
     pub(crate) key_bytes: usize,
-    pub(crate) values: Content,
-    /// Bytes of a random value.
-    pub(crate) value_bytes: usize,
+    pub(crate) values: Values,
     /// The number of distinct keys over all prefixes.
     pub(crate) keys: u64,
-    /// Seed of keys and values.
+    /// Seed of the choice of keys and values.
     pub(crate) seed: u64,
     /// Missing events count as lost once none has arrived for this long.
     pub(crate) lost_after: Duration,
@@ -84,16 +81,12 @@ pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
     let mut crowd = Crowd::gather(shape).await?;
     let setup_nanos = clock::nanos_between(begun, clock::now());
 
-    let values = match options.values {
-        Content::Realistic => Values::pods(options.seed),
-        Content::Random => Values::new(options.value_bytes, options.seed),
-    };
     let written = Rc::new(RefCell::new(vec![0; shape.prefixes.len()]));
     let turn = Rc::new(Cell::new(0));
     let seen = Rc::clone(&crowd.seen);
     let make = |slot| StampedPut {
         keys: Rc::clone(&keys),
-        values: values.clone(),
+        values: options.values.clone(),
         random: slot_random(options.seed, slot),
         framer: Framer::default(),
         seen: Rc::clone(&seen),

@@ -13,8 +13,10 @@ use super::crowd::Shape;
 use super::fanout::{Options, run};
 use super::report::Report;
 use crate::client::Endpoint;
+use crate::client::stream::next_message;
 use crate::client::wire::{self, frame, path};
 use crate::load::driver::{Limit, Plan};
+use crate::load::payload::Values;
 
 /// The faults that the mock server injects.
 #[derive(Clone, Copy, Default)]
@@ -37,11 +39,8 @@ struct Store {
 /// Takes the messages of a request's body one by one.
 async fn message(body: &mut h2::RecvStream, received: &mut BytesMut) -> Option<Bytes> {
     loop {
-        if let Some(len) = received.get(1..5) {
-            let len = 5 + u32::from_be_bytes(len.try_into().expect("four bytes")) as usize;
-            if received.len() >= len {
-                return Some(received.split_to(len).freeze().slice(5..));
-            }
+        if let Some(message) = next_message(received) {
+            return Some(message);
         }
         let chunk = body.data().await?.ok()?;
         let _ = body.flow_control().release_capacity(chunk.len());
@@ -127,8 +126,7 @@ async fn ran(faults: Faults) -> Report {
         writer: Plan { endpoint, connections: 1, calls: 4, limit, rate: Some(1000.0) },
         progress: Some(200.0),
         key_bytes: 20,
-        values: crate::values::Content::Random,
-        value_bytes: 32,
+        values: Values::new(32, 1),
         keys: 10,
         seed: 1,
         lost_after: Duration::from_secs(2),

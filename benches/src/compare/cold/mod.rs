@@ -22,7 +22,7 @@ use super::samples::{Side, Spread};
 use super::storm::PODS;
 use super::trial;
 use crate::client::fields::range_answer;
-use crate::client::wire::{CompactionRequest, PutRequest, RangeRequest, frame, path, prefix_end};
+use crate::client::wire::{CompactionRequest, PutRequest, RangeRequest, frame, path};
 use crate::client::{Connection, Endpoint, Failure, head_revision};
 use crate::clock;
 use crate::launch::Process;
@@ -129,8 +129,7 @@ async fn fill(endpoint: &Endpoint) -> Result<(), Failure> {
 /// Lists all keys, and returns the seconds that it took.
 async fn list(endpoint: &Endpoint, limit: i64) -> Result<f64, Failure> {
     let (mut connection, started, mut rows) = (Connection::open(endpoint).await?, clock::now(), 0);
-    let range_end = prefix_end(PODS.as_bytes());
-    let mut request = RangeRequest { key: PODS.into(), range_end, limit, ..RangeRequest::default() };
+    let mut request = RangeRequest { limit, ..RangeRequest::prefix(PODS) };
     loop {
         let response = connection.unary(path::RANGE, frame(&request)).await?;
         let page = range_answer(&response)?;

@@ -7,13 +7,14 @@
 //! total is all CPU time from idle to idle. One pair is noisy: with `--off-flag=--value-compression=true`,
 //! identical clusters of three members differ by up to 9 %, and the median of four pairs by up to 4 %.
 
-use super::pods::{KEY_BYTES, PREFIX, put};
+use super::pods::{KEY_BYTES, PREFIX};
 use super::server::{CALLERS_64, Server, TRAINING_PAUSE, drive};
 use super::{Contender, Figures, Options};
 use crate::client::Failure;
 use crate::compare::samples::Spread;
 use crate::load::driver::{self, Limit};
-use crate::load::payload::{Keys, Values};
+use crate::load::payload::{Keys, Values, slot_random};
+use crate::load::work::Put;
 
 pub(super) const PAIRED: &str = "CPU on / off, median of bursts";
 pub(super) const TOTAL: &str = "CPU on / off, in total";
@@ -28,6 +29,7 @@ const WARM_UP_PUTS: u64 = 32_000;
 /// Measures one fresh pair of servers.
 pub(super) async fn run(options: &Options, pair: u32) -> Result<[(Contender, Figures); 2], Failure> {
     let (keys, values) = (Keys::new(PREFIX, KEY_BYTES, KEYS)?, Values::unlearnable(VALUE_BYTES, 1));
+    let put = |seed, slot| Put::new(&keys, &values, slot_random(seed, slot));
     // The two contenders take turns to start first and to get the lower ports.
     let on = pair as usize % 2;
     let mut sides = Vec::new();
@@ -36,7 +38,7 @@ pub(super) async fn run(options: &Options, pair: u32) -> Result<[(Contender, Fig
         let server = Server::start(options, contender, place as u16).await?;
         let plan = server.plan(CALLERS_64, Limit::Operations(WARM_UP_PUTS));
         let connections = driver::connect(&plan).await?;
-        drive(&plan, &connections, |slot| put(&keys, &values, BURSTS, slot)).await?;
+        drive(&plan, &connections, |slot| put(BURSTS, slot)).await?;
         sides.push((server, connections));
     }
     tokio::time::sleep(TRAINING_PAUSE).await;
@@ -49,7 +51,7 @@ pub(super) async fn run(options: &Options, pair: u32) -> Result<[(Contender, Fig
             let (server, connections) = &sides[place];
             let (plan, start) =
                 (server.plan(CALLERS_64, Limit::Operations(PUTS_BY_BURST)), server.cpu_nanos()?);
-            drive(&plan, connections, |slot| put(&keys, &values, burst, slot)).await?;
+            drive(&plan, connections, |slot| put(burst, slot)).await?;
             nanos[place] = server.cpu_nanos()? - start;
         }
         ratios.push(nanos[on] / nanos[1 - on]);

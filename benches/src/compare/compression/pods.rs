@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::server::{CALLERS_64, Server, TRAINING_PAUSE, drive};
 use super::{Figures, STORED};
 use crate::client::Failure;
-use crate::client::wire::{Framer, RangeRequest, path, prefix_end};
+use crate::client::wire::{RangeRequest, path};
 use crate::compare::members::endpoint;
 use crate::compare::trial;
 use crate::load::driver::{self, Limit, Tally};
@@ -38,8 +38,7 @@ pub(super) async fn run(server: &Server, content: Content, pods: u64) -> Result<
     };
     let mut figures = fill(server, &keys, &values).await?;
 
-    let all =
-        RangeRequest { key: PREFIX.into(), range_end: prefix_end(PREFIX.as_bytes()), ..Default::default() };
+    let all = keys.range();
     let page = RangeRequest { limit: PAGE_ROWS, ..all.clone() };
     let pages = |_| Pages::new(page.clone(), Choice::Walk, keys.clone(), slot_random(1, 0), Rc::default());
     figures.extend(read(server, "a page of 500 pods", pages).await?);
@@ -56,15 +55,7 @@ async fn fill(server: &Server, keys: &Keys, values: &Values) -> Result<Figures, 
     let first = FIRST_TXNS.min(txns);
     for (part, txns) in [first, txns - first].into_iter().enumerate() {
         let plan = server.plan((2, 2), Limit::Operations(txns));
-        let fill = |slot| Fill {
-            keys: keys.clone(),
-            values: values.clone(),
-            random: slot_random(part as u64, slot),
-            keys_per_txn: PODS_BY_TXN,
-            is_scattered: false,
-            lease: 0,
-            next: Rc::clone(&next),
-        };
+        let fill = |slot| Fill::new(keys, values, slot_random(part as u64, slot), PODS_BY_TXN, &next);
         drive(&plan, &driver::connect(&plan).await?, fill).await?;
         if part == 0 {
             tokio::time::sleep(TRAINING_PAUSE).await;
@@ -95,7 +86,7 @@ async fn overwrite(server: &Server, keys: &Keys, values: &Values) -> Result<Figu
     let plan = server.plan(CALLERS_64, Limit::Operations(puts));
     let (connections, before) = (driver::connect(&plan).await?, server.settled().await?);
     let Tally { latency, elapsed, .. } =
-        drive(&plan, &connections, |slot| put(keys, values, 2, slot)).await?;
+        drive(&plan, &connections, |slot| Put::new(keys, values, slot_random(2, slot))).await?;
     let after = server.settled().await?;
     let (user_bytes, latency) =
         (values.taken_bytes() - taken_bytes + puts * KEY_BYTES as u64, Latency::of(&latency));
@@ -113,9 +104,4 @@ async fn overwrite(server: &Server, keys: &Keys, values: &Values) -> Result<Figu
     figures.push((COMPACTED, "db size MiB", mib(server.status().await?.db_size.cast_unsigned())));
     figures.push((COMPACTED, "MiB on disk", mib(server.disk_bytes())));
     Ok(figures)
-}
-
-pub(super) fn put(keys: &Keys, values: &Values, seed: u64, slot: usize) -> Put {
-    let random = slot_random(seed, slot);
-    Put { keys: keys.clone(), values: values.clone(), random, lease: 0, framer: Framer::default() }
 }

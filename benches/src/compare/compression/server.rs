@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::{Contender, Figures, Options};
-use crate::client::wire::StatusResponse;
+use crate::client::wire::{StatusResponse, path};
 use crate::client::{Connection, Failure};
 use crate::compare::members::{Members, endpoint};
 use crate::compare::samples::Side;
@@ -68,7 +68,7 @@ impl Server {
     }
 
     pub(super) async fn status(&self) -> Result<StatusResponse, Failure> {
-        Connection::open(&endpoint(self.port)).await?.status().await
+        endpoint(self.port).call(path::STATUS, &()).await
     }
 
     /// Bytes of the leader's index, and of the values that it references.
@@ -145,24 +145,5 @@ pub(super) async fn drive<W: Work + 'static>(
     connections: &[Connection],
     make: impl FnMut(usize) -> W,
 ) -> Result<Tally, Failure> {
-    let tally = driver::drive(plan, connections, make).await?;
-    if tally.failed() > 0 {
-        return Err(Failure::Transport(format!("requests failed: {:?}", tally.errors)));
-    }
-    Ok(tally)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_metric_is_summed_over_its_labels() {
-        let metrics =
-            "# TYPE sent counter\nsent{To=\"a\"} 1.5e+03\nsent{To=\"b\"} 2\nsent_failures 9\nlogged 4\n";
-        assert_eq!(
-            ["sent", "logged", "log"].map(|name| metric_sum(metrics, name)),
-            [Some(1502.0), Some(4.0), None]
-        );
-    }
+    driver::drive(plan, connections, make).await?.without_failures()
 }

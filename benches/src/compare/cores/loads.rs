@@ -10,7 +10,6 @@ use super::sample::Figures;
 use super::window::Clients;
 use crate::cli::CoresArgs;
 use crate::client::Failure;
-use crate::client::wire::{Framer, RangeRequest, prefix_end};
 use crate::compare::members::wait_for;
 use crate::compare::samples::Side;
 use crate::load::driver::Limit;
@@ -56,7 +55,7 @@ impl Load {
     /// Measures it on a cluster that [`fill`] has filled.
     pub(super) async fn measure(self, args: &CoresArgs, cluster: &Cluster) -> Result<Figures, Failure> {
         let keys = keys(args, if self == Load::Puts { "small" } else { "pods" })?;
-        let keys_of = |slot| keys[place(slot).0].clone();
+        let keys_of = |slot| &keys[place(slot).0];
         // The measurement does not repeat the requests of its warm-up.
         let mut drawn = 0;
         let mut random = || {
@@ -66,42 +65,26 @@ impl Load {
         match self {
             Load::Puts => {
                 let values = Values::new(SMALL_VALUE_BYTES, SEED);
-                let put = |slot| Put {
-                    keys: keys_of(slot),
-                    values: values.clone(),
-                    random: random(),
-                    lease: 0,
-                    framer: Framer::default(),
-                };
+                let put = |slot| Put::new(keys_of(slot), &values, random());
                 self.connect(cluster).await?.measure(args, cluster, put).await
             }
             Load::Gets => {
-                let get = |slot| Get {
-                    keys: keys_of(slot),
-                    random: random(),
-                    serializable: false,
-                    framer: Framer::default(),
-                };
+                let get = |slot| Get::new(keys_of(slot), random(), false);
                 let figures = self.connect(cluster).await?.measure(args, cluster, get).await?;
                 Ok(Figures { writes_per_entry: None, writes_per_sync: None, ..figures })
             }
             Load::Pods | Load::Apiservers => {
-                let (known, values) = (revisions(cluster, &keys).await?, Values::pods(SEED));
+                let (mut known, values) = (Vec::new(), Values::pods(SEED));
+                for keys in &keys {
+                    known.push(KnownRevisions::read(&cluster.endpoint(), keys).await?);
+                }
                 let update = |slot| {
                     let ((part, slot), slots) = if self == Load::Pods {
                         (place(slot), CALLS / PARTS)
                     } else {
                         ((WATCHED_PART, slot), CALLS)
                     };
-                    Update {
-                        keys: keys[part].clone(),
-                        values: values.clone(),
-                        random: random(),
-                        known: Rc::clone(&known[part]),
-                        slot: slot as u64,
-                        slots: slots as u64,
-                        framer: Framer::default(),
-                    }
+                    Update::new(&known[part], &values, random(), slot, slots)
                 };
                 let figures = self.connect(cluster).await?.measure(args, cluster, update).await?;
                 match known.iter().map(|known| known.compares_failed()).sum::<i64>() {
@@ -132,15 +115,7 @@ pub(super) async fn fill(args: &CoresArgs, cluster: &Cluster) -> Result<(), Fail
     let (mut clients, values) = (Clients::connect(cluster, MEMBERS, MEMBERS).await?, Values::pods(SEED));
     for (part, keys) in keys(args, "pods")?.into_iter().enumerate() {
         let next = Rc::default();
-        let fill = |slot| Fill {
-            keys: keys.clone(),
-            values: values.clone(),
-            random: slot_random(SEED, slot),
-            keys_per_txn: FILL_KEYS_PER_TXN,
-            is_scattered: false,
-            lease: 0,
-            next: Rc::clone(&next),
-        };
+        let fill = |slot| Fill::new(&keys, &values, slot_random(SEED, slot), FILL_KEYS_PER_TXN, &next);
         clients.run(Limit::Operations(keys.count.div_ceil(FILL_KEYS_PER_TXN)), fill).await?;
         let compresses = cluster.side == Side::Keelson
             && cluster.metric("keelson_compression_original_bytes_total")?.iter().any(|bytes| *bytes > 0.0);
@@ -164,21 +139,6 @@ fn prefix(part: usize, resource: &str) -> String {
 /// The keys of a resource, by part.
 fn keys(args: &CoresArgs, resource: &str) -> Result<Vec<Keys>, Failure> {
     (0..PARTS).map(|part| Keys::new(&prefix(part, resource), KEY_BYTES, args.keys)).collect()
-}
-
-/// The mod revisions of the pods, by part.
-async fn revisions(cluster: &Cluster, keys: &[Keys]) -> Result<Vec<Rc<KnownRevisions>>, Failure> {
-    let mut known = Vec::new();
-    for (part, keys) in keys.iter().enumerate() {
-        let prefix = prefix(part, "pods");
-        let all = RangeRequest {
-            range_end: prefix_end(prefix.as_bytes()),
-            key: prefix.into(),
-            ..RangeRequest::default()
-        };
-        known.push(Rc::new(KnownRevisions::read(&cluster.endpoint(), keys, all).await?));
-    }
-    Ok(known)
 }
 
 /// A slot's part, and its number among that part's slots. Consecutive slots go to different members.

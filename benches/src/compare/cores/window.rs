@@ -65,9 +65,7 @@ impl Clients {
         let tally = tokio::time::timeout(timeout, driver::drive(&self.plan, &self.connections, make)).await;
         let tally =
             tally.map_err(|_| Failure::Transport(format!("a request got no response in {TIMEOUT:?}")))??;
-        if tally.failed() > 0 {
-            return Err(Failure::Transport(format!("requests failed: {:?}", tally.errors)));
-        }
+        let tally = tally.without_failures()?;
         self.watches.catch_up(tally.latency.len()).await?;
         let read = frame(&RangeRequest { key: "\0".into(), ..RangeRequest::default() });
         for connection in &mut self.connections[..self.plan.endpoint.members()] {

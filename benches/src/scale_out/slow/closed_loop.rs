@@ -10,7 +10,6 @@ use tokio::task::JoinSet;
 
 use super::emulation::Emulation;
 use super::samples::{Cpu, Figures, INTERVALS, Load};
-use crate::client::wire::Framer;
 use crate::client::{Connection, Failure};
 use crate::clock;
 use crate::load::driver::latencies;
@@ -82,18 +81,10 @@ pub(super) async fn run(
     let mut callers = JoinSet::new();
     for slot in 0..if load == Load::FewCallers { FEW_CALLERS } else { CALLERS_PER_MEMBER * members } {
         let (shared, connection) = (Rc::clone(&shared), connections[slot % members].clone());
-        let (keys, random, framer) = (cluster.keys.clone(), slot_random(seed, slot), Framer::default());
+        let (keys, random) = (&cluster.keys, slot_random(seed, slot));
         match load {
-            Load::Gets => callers.spawn_local(call(
-                shared,
-                connection,
-                Get { keys, random, serializable: false, framer },
-            )),
-            _ => callers.spawn_local(call(
-                shared,
-                connection,
-                Put { keys, values: values.clone(), random, lease: 0, framer },
-            )),
+            Load::Gets => callers.spawn_local(call(shared, connection, Get::new(keys, random, false))),
+            _ => callers.spawn_local(call(shared, connection, Put::new(keys, values, random))),
         };
     }
     clock::sleep_until(clock::now() + WARM_UP).await;
