@@ -9,17 +9,17 @@ use crate::values::Content;
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Run {
     /// A subcommand of this binary, without the endpoint and process flags.
-    Load(Vec<String>),
+    Load(String),
     /// A subcommand, on a freshly started server with an empty page cache.
-    Cold(Vec<String>),
+    Cold(String),
     /// A subcommand, followed by a compaction and a measurement of the remaining size.
-    Churn(Vec<String>),
+    Churn(String),
     /// Ten seconds without requests.
     Rest,
     /// kill -9, and the time to the first linearizable read.
     Restart,
     /// Ten kills and restarts, each at a random moment during a subcommand.
-    Kills(Vec<String>),
+    Kills(String),
     /// Heartbeats during an overload, and the recovery from it.
     Storm(Storm),
     /// Writes, gets and watches at fixed rates.
@@ -27,11 +27,11 @@ pub(crate) enum Run {
 }
 
 impl Run {
-    /// The arguments of the load subcommand that the case runs, or none if it runs no subcommand.
-    fn words(&self) -> Vec<String> {
+    /// The arguments of the load subcommand that the case runs, or empty if it runs no subcommand.
+    fn line(&self) -> String {
         match self {
-            Run::Load(words) | Run::Cold(words) | Run::Churn(words) | Run::Kills(words) => words.clone(),
-            Run::Rest | Run::Restart | Run::Storm(_) | Run::Distance => Vec::new(),
+            Run::Load(line) | Run::Cold(line) | Run::Churn(line) | Run::Kills(line) => line.clone(),
+            Run::Rest | Run::Restart | Run::Storm(_) | Run::Distance => String::new(),
         }
     }
 }
@@ -80,10 +80,10 @@ impl Group {
         self.store.is_realistic =
             !self.cases.iter().any(|case| matches!(case.run, Run::Storm(_) | Run::Distance));
         for case in &mut self.cases {
-            if let Run::Load(words) | Run::Cold(words) | Run::Churn(words) | Run::Kills(words) = &mut case.run
-                && !words.iter().any(|word| word == "--values" || word == "--value-size")
+            if let Run::Load(line) | Run::Cold(line) | Run::Churn(line) | Run::Kills(line) = &mut case.run
+                && !line.split_whitespace().any(|word| word == "--values" || word == "--value-size")
             {
-                words.push(REALISTIC.to_owned());
+                *line += &format!(" {REALISTIC}");
             }
         }
     }
@@ -208,18 +208,16 @@ pub(crate) fn picked(
 /// store size.
 fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
     let case = |name, title: &str, line: &str, figures| {
-        let mut words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         // kubemix has phases, and needs a longer run to cover them.
         let length = if line.contains("kubemix") { seconds.max(5.0) * 4.0 } else { seconds };
-        if !line.contains("--total") && !line.contains("--seconds") {
-            words.extend(["--seconds".to_owned(), length.to_string()]);
-        }
-        Case { name, title: title.to_owned(), keys: None, run: Run::Load(words), figures }
+        let has_limit = line.contains("--total") || line.contains("--seconds");
+        let line = if has_limit { line.to_owned() } else { format!("{line} --seconds {length}") };
+        Case { name, title: title.to_owned(), keys: None, run: Run::Load(line), figures }
     };
     let alone = |case| Group { store: Store::default(), cases: vec![case] };
-    let cold = |case: Case| Case { run: Run::Cold(case.run.words()), ..case };
-    let churn = |case: Case| Case { run: Run::Churn(case.run.words()), ..case };
-    let kills = |case: Case| Case { run: Run::Kills(case.run.words()), ..case };
+    let cold = |case: Case| Case { run: Run::Cold(case.run.line()), ..case };
+    let churn = |case: Case| Case { run: Run::Churn(case.run.line()), ..case };
+    let kills = |case: Case| Case { run: Run::Kills(case.run.line()), ..case };
     let mut groups = vec![
         Group {
             store: Store::default(),
@@ -280,7 +278,6 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
         let summary =
             SUMMARY_CASES.iter().map(|&(name, title, line, figures)| sized(name, title, line, figures));
         groups.push(Group { store: Store::of(*keys), cases: summary.collect() });
-        let list = "--prefix /load/";
         groups.push(Group {
             store: Store::of(*keys),
             cases: vec![
@@ -290,29 +287,29 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
                     "get --prefix /absent/",
                     figures::SMALL,
                 ),
-                sized("count", "a count of all keys, one client", &format!("count {list}"), figures::SMALL),
+                sized("count", "a count of all keys, one client", "count --prefix /load/", figures::SMALL),
                 sized(
                     "page-first",
                     "the first page of 500 keys",
-                    &format!("page {list} --pages first"),
+                    "page --prefix /load/ --pages first",
                     figures::SMALL,
                 ),
                 sized(
                     "page-any",
                     "a page of 500 keys, starting at a random key",
-                    &format!("page {list} --pages random"),
+                    "page --prefix /load/ --pages random",
                     figures::SMALL,
                 ),
                 sized(
                     "list-stream",
                     "a list of all keys with RangeStream",
-                    &format!("range-stream {list}"),
+                    "range-stream --prefix /load/",
                     figures::LISTS,
                 ),
                 sized(
                     "list-unary",
                     "a list of all keys with one Range",
-                    &format!("range-stream --unary {list}"),
+                    "range-stream --unary --prefix /load/",
                     figures::LISTS,
                 ),
                 sized("snapshot", "a snapshot, which the client discards", "snapshot", figures::SNAPSHOTS),
@@ -324,7 +321,7 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
                 cold(sized(
                     "list-cold",
                     "one list of all keys with RangeStream, after a restart with an empty page cache",
-                    &format!("range-stream {list} --total 1"),
+                    "range-stream --prefix /load/ --total 1",
                     figures::MEMORY,
                 )),
             ],
@@ -546,11 +543,11 @@ mod tests {
         let all = |values| picked(&["*".to_owned()], 3.0, &[1000], values).expect("all cases");
         for group in [Content::Random, Content::Realistic].into_iter().flat_map(all) {
             for case in group.cases {
-                let words = case.run.words();
-                if words.is_empty() {
+                let line = case.run.line();
+                if line.is_empty() {
                     continue;
                 }
-                let words = std::iter::once("keelson-load").chain(words.iter().map(String::as_str));
+                let words = std::iter::once("keelson-load").chain(line.split_whitespace());
                 CommandLine::try_parse_from(words.chain(["--json", "--server-pid", "1"])).expect(case.name);
             }
         }
@@ -562,7 +559,7 @@ mod tests {
             [("summary-put", (true, true)), ("mixed-300", (true, false)), ("storm", (false, false))]
         {
             let group = &picked(&[name.to_owned()], 1.0, &[1000], Content::Realistic).expect(name)[0];
-            let has_flag = group.cases[0].run.words().contains(&REALISTIC.to_owned());
+            let has_flag = group.cases[0].run.line().contains(REALISTIC);
             assert_eq!((group.store.is_realistic, has_flag), want, "{name}");
         }
     }

@@ -64,11 +64,8 @@ pub(super) async fn run(options: &Options, members: &Members) -> Result<Value, F
     let (endpoint, pids, count) =
         (members.load_endpoint().await?, members.processes(), usize::from(options.members));
     let load = async |name, line: &str, seconds: f64| {
-        let line = format!(
-            "{line} --connections {count} --calls 64 --seconds {seconds} --json --endpoint {endpoint} --server-pid {pids}"
-        );
-        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let report = trial::named_load(&options.directory, name, &words).await?;
+        let line = format!("{line} --connections {count} --calls 64 --seconds {seconds} --server-pid {pids}");
+        let report = trial::load(&options.directory, name, &line, &endpoint).await?;
         trial::failure(&report)
             .map_or(Ok(report), |failure| Err(Failure::Transport(format!("{name}: {failure}"))))
     };

@@ -34,6 +34,15 @@ fn mib(report: &Value, pointer: &str) -> Option<f64> {
     Some(at(report, pointer)? / MIB)
 }
 
+/// A time that the report has in microseconds.
+fn ms(report: &Value, pointer: &str) -> Option<f64> {
+    Some(at(report, pointer)? / 1e3)
+}
+
+fn ratio(report: &Value, dividend: &str, divisor: &str) -> Option<f64> {
+    Some(at(report, dividend)? / at(report, divisor)?)
+}
+
 const fn figure(name: &'static str, better: Better, read: fn(&Value) -> Option<f64>) -> Figure {
     Figure { name, better, plotted: false, read }
 }
@@ -42,14 +51,14 @@ const fn plotted(name: &'static str, better: Better, read: fn(&Value) -> Option<
     Figure { name, better, plotted: true, read }
 }
 
-const P50: Figure = figure("p50 ms", Better::Less, |report| Some(at(report, "/latency_us/p50")? / 1e3));
-const P99: Figure = plotted("p99 ms", Better::Less, |report| Some(at(report, "/latency_us/p99")? / 1e3));
+const P50: Figure = figure("p50 ms", Better::Less, |report| ms(report, "/latency_us/p50"));
+const P99: Figure = plotted("p99 ms", Better::Less, |report| ms(report, "/latency_us/p99"));
 const RATE: Figure = plotted("ops/s", Better::More, |report| at(report, "/operations_per_second"));
 const CPU: Figure =
     plotted("server CPU µs/op", Better::Less, |report| at(report, "/server/cpu_us_per_operation"));
 const CLIENT_CPU: Figure =
     figure("client CPU µs/op", Better::Neither, |report| at(report, "/client_cpu_us_per_operation"));
-const P90: Figure = figure("p90 ms", Better::Less, |report| Some(at(report, "/latency_us/p90")? / 1e3));
+const P90: Figure = figure("p90 ms", Better::Less, |report| ms(report, "/latency_us/p90"));
 /// Write amplification, from the block devices' counters while the other server is idle. It is misleading for
 /// short runs, because a new Keelson preallocates files.
 const WRITTEN: Figure = figure("disk bytes per user byte", Better::Less, |report| {
@@ -84,31 +93,24 @@ pub(crate) const READS: &[Figure] = &[
     P99,
     CPU,
     CLIENT_CPU,
-    figure("bytes/response", Better::Neither, |report| {
-        Some(at(report, "/received_bytes")? / at(report, "/operations")?)
-    }),
+    figure("bytes/response", Better::Neither, |report| ratio(report, "/received_bytes", "/operations")),
 ];
 /// Figures for a fixed-rate load.
 pub(crate) const AT_RATE: &[Figure] = &[P50, P99, CPU, CLIENT_CPU];
 /// Figures for a single caller with small responses.
-pub(crate) const SMALL: &[Figure] =
-    &[plotted("p50 ms", Better::Less, |report| Some(at(report, "/latency_us/p50")? / 1e3)), P99, CPU];
+pub(crate) const SMALL: &[Figure] = &[Figure { plotted: true, ..P50 }, P99, CPU];
 /// Figures for large lists.
 pub(crate) const LISTS: &[Figure] = &[
     P50,
     plotted("MiB/s", Better::More, |report| at(report, "/received_mib_per_second")),
-    plotted("server CPU ms/list", Better::Less, |report| {
-        Some(at(report, "/server/cpu_us_per_operation")? / 1e3)
-    }),
+    plotted("server CPU ms/list", Better::Less, |report| ms(report, "/server/cpu_us_per_operation")),
     GROWTH,
     RESIDENT,
 ];
 /// The figures for snapshots. The two servers' files differ in size, so the time per snapshot is compared.
 pub(crate) const SNAPSHOTS: &[Figure] = &[
     Figure { plotted: true, ..P50 },
-    figure("server CPU ms/snapshot", Better::Less, |report| {
-        Some(at(report, "/server/cpu_us_per_operation")? / 1e3)
-    }),
+    figure("server CPU ms/snapshot", Better::Less, |report| ms(report, "/server/cpu_us_per_operation")),
     figure("MiB/snapshot", Better::Neither, |report| {
         Some(mib(report, "/received_bytes")? / at(report, "/operations")?)
     }),
@@ -146,25 +148,23 @@ pub(crate) const FANOUT: &[Figure] = &[
         at(report, "/operations_per_server_cpu_second")
     }),
     figure("events/s", Better::More, |report| at(report, "/operations_per_second")),
-    figure("put to event p50 ms", Better::Less, |report| Some(at(report, "/latency_us/p50")? / 1e3)),
-    plotted("put to event p99 ms", Better::Less, |report| Some(at(report, "/latency_us/p99")? / 1e3)),
+    figure("put to event p50 ms", Better::Less, |report| ms(report, "/latency_us/p50")),
+    plotted("put to event p99 ms", Better::Less, |report| ms(report, "/latency_us/p99")),
     figure("client CPU µs/event", Better::Neither, |report| at(report, "/client_cpu_us_per_operation")),
 ];
 /// The figures for writes, gets and watches between distant members.
 pub(crate) const DISTANCE: &[Figure] = &[
-    plotted("write p50 ms", Better::Less, |report| Some(at(report, "/puts/latency_us/p50")? / 1e3)),
-    plotted("write p99 ms", Better::Less, |report| Some(at(report, "/puts/latency_us/p99")? / 1e3)),
-    figure("get p50 ms", Better::Less, |report| Some(at(report, "/gets/latency_us/p50")? / 1e3)),
-    figure("put to event p50 ms", Better::Less, |report| Some(at(report, "/latency_us/p50")? / 1e3)),
-    figure("server cores", Better::Less, |report| {
-        Some(at(report, "/server/cpu_seconds")? / at(report, "/seconds")?)
-    }),
+    plotted("write p50 ms", Better::Less, |report| ms(report, "/puts/latency_us/p50")),
+    plotted("write p99 ms", Better::Less, |report| ms(report, "/puts/latency_us/p99")),
+    figure("get p50 ms", Better::Less, |report| ms(report, "/gets/latency_us/p50")),
+    figure("put to event p50 ms", Better::Less, |report| ms(report, "/latency_us/p50")),
+    figure("server cores", Better::Less, |report| ratio(report, "/server/cpu_seconds", "/seconds")),
 ];
 /// Figures for watch progress requests.
 pub(crate) const PROGRESS: &[Figure] = &[
-    figure("response p50 ms", Better::Less, |report| Some(at(report, "/progress/latency_us/p50")? / 1e3)),
-    plotted("response p99 ms", Better::Less, |report| Some(at(report, "/progress/latency_us/p99")? / 1e3)),
-    figure("put to event p99 ms", Better::Less, |report| Some(at(report, "/latency_us/p99")? / 1e3)),
+    figure("response p50 ms", Better::Less, |report| ms(report, "/progress/latency_us/p50")),
+    plotted("response p99 ms", Better::Less, |report| ms(report, "/progress/latency_us/p99")),
+    figure("put to event p99 ms", Better::Less, |report| ms(report, "/latency_us/p99")),
 ];
 /// Figures for the cost of many watchers.
 pub(crate) const CROWD: &[Figure] = &[
@@ -173,13 +173,13 @@ pub(crate) const CROWD: &[Figure] = &[
         let before = at(report, "/setup/resident_bytes_before")?;
         Some((at(report, "/setup/resident_bytes_after")? - before) / at(report, "/watchers")? / 1024.0)
     }),
-    figure("put to event p99 ms", Better::Less, |report| Some(at(report, "/latency_us/p99")? / 1e3)),
+    figure("put to event p99 ms", Better::Less, |report| ms(report, "/latency_us/p99")),
 ];
 /// Figures for puts during background work.
 pub(crate) const BESIDE: &[Figure] = &[
-    figure("put p99 ms, idle", Better::Less, |report| Some(at(report, "/idle/latency_us/p99")? / 1e3)),
-    plotted("put p99 ms, busy", Better::Less, |report| Some(at(report, "/beside/latency_us/p99")? / 1e3)),
-    figure("slowest put ms, busy", Better::Less, |report| Some(at(report, "/beside/latency_us/max")? / 1e3)),
+    figure("put p99 ms, idle", Better::Less, |report| ms(report, "/idle/latency_us/p99")),
+    plotted("put p99 ms, busy", Better::Less, |report| ms(report, "/beside/latency_us/p99")),
+    figure("slowest put ms, busy", Better::Less, |report| ms(report, "/beside/latency_us/max")),
     figure("p99 busy / idle", Better::Less, |report| at(report, "/p99_ratio")),
     figure("p50 busy / idle", Better::Less, |report| at(report, "/p50_ratio")),
     figure("s per background operation", Better::Less, |report| {
@@ -211,27 +211,25 @@ pub(crate) const STORM: &[Figure] = &[
     figure("small puts/s before", Better::More, |report| at(report, "/before/operations_per_second")),
     figure("small puts/s after", Better::More, |report| at(report, "/after/operations_per_second")),
     figure("small puts after / before", Better::More, |report| {
-        Some(at(report, "/after/operations_per_second")? / at(report, "/before/operations_per_second")?)
+        ratio(report, "/after/operations_per_second", "/before/operations_per_second")
     }),
 ];
 
 /// A percentile of the heartbeats that succeeded; `None` if none did.
 fn heartbeat_ms(report: &Value, percentile: &str) -> Option<f64> {
-    let micros = at(report, &format!("/heartbeats/latency_us/{percentile}"))?;
-    (at(report, "/heartbeats/operations")? > 0.0).then_some(micros / 1e3)
+    let succeeded = at(report, "/heartbeats/operations")?;
+    ms(report, &format!("/heartbeats/latency_us/{percentile}")).filter(|_| succeeded > 0.0)
 }
 
 /// Figures for `kubemix`.
 pub(crate) const CLUSTER: &[Figure] = &[
     figure("fill time s", Better::Less, |report| at(report, "/fill_seconds")),
     figure("writes/s", Better::Neither, |report| at(report, "/writes_per_second")),
-    figure("write p50 ms", Better::Less, |report| Some(at(report, "/write_latency_us/p50")? / 1e3)),
-    plotted("write p99 ms", Better::Less, |report| Some(at(report, "/write_latency_us/p99")? / 1e3)),
-    figure("lease renewal p99 ms", Better::Less, |report| {
-        Some(at(report, "/kinds/lease renew/latency_us/p99")? / 1e3)
-    }),
-    plotted("put to event p99 ms", Better::Less, |report| Some(at(report, "/watch_latency_us/p99")? / 1e3)),
-    plotted("progress p99 ms", Better::Less, |report| Some(at(report, "/progress_latency_us/p99")? / 1e3)),
+    figure("write p50 ms", Better::Less, |report| ms(report, "/write_latency_us/p50")),
+    plotted("write p99 ms", Better::Less, |report| ms(report, "/write_latency_us/p99")),
+    figure("lease renewal p99 ms", Better::Less, |report| ms(report, "/kinds/lease renew/latency_us/p99")),
+    plotted("put to event p99 ms", Better::Less, |report| ms(report, "/watch_latency_us/p99")),
+    plotted("progress p99 ms", Better::Less, |report| ms(report, "/progress_latency_us/p99")),
     plotted("server CPU µs/request", Better::Less, |report| at(report, "/server/cpu_us_per_operation")),
     RESIDENT,
 ];

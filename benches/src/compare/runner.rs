@@ -85,14 +85,13 @@ pub(super) fn version(program: &Program) -> Result<String, Failure> {
 async fn started(options: &Options, side: Side, group: &Group) -> Result<Members, Failure> {
     let members = Members::start(options, side).await?;
     if let Some(keys) = group.store.keys {
-        let keys = keys.to_string();
-        let words = ["load", "--keys", &keys, "--connections", "4", "--calls", "2", "--json", "--endpoint"];
-        let mut words: Vec<String> = words.map(str::to_owned).to_vec();
-        words.push(members.endpoint(members.leader().await?).to_string());
+        let mut words = vec![format!("load --keys {keys} --connections 4 --calls 2")];
         words.extend(group.store.prefix.map(|prefix| format!("--prefix={prefix}")));
         words.extend(group.store.is_realistic.then(|| REALISTIC.to_owned()));
         words.extend(group.store.is_scattered.then(|| "--scattered".to_owned()));
-        if let Some(failure) = trial::failure(&trial::load(&options.directory, &words).await?) {
+        let leader = members.endpoint(members.leader().await?);
+        let report = trial::load(&options.directory, "load", &words.join(" "), &leader).await?;
+        if let Some(failure) = trial::failure(&report) {
             return Err(Failure::Transport(format!("filling {}: {failure}", side.name())));
         }
     }

@@ -163,12 +163,10 @@ impl Storm {
         name: &str,
         line: &str,
     ) -> Result<Value, Failure> {
-        let line = format!("{line} --json --endpoint {endpoint}");
-        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         let timeout = Duration::from_secs_f64(self.storm_seconds()) + TIMEOUT;
-        tokio::time::timeout(timeout, trial::named_load(&options.directory, name, &words))
-            .await
-            .map_err(|_| Failure::Transport(format!("`{line}` did not end in {} s", timeout.as_secs())))?
+        let load = trial::load(&options.directory, name, line, endpoint);
+        let late = format!("`{line} --json --endpoint {endpoint}` did not end in {} s", timeout.as_secs());
+        tokio::time::timeout(timeout, load).await.map_err(|_| Failure::Transport(late))?
     }
 }
 
@@ -179,8 +177,8 @@ async fn clean_up(side: Side, members: &Members, endpoint: &Endpoint) -> Result<
         .await?;
     let compact = async || {
         let revision = head_revision(endpoint).await?;
-        match endpoint.call::<()>(path::COMPACT, &wire::CompactionRequest { revision, physical: true }).await
-        {
+        let request = wire::CompactionRequest { revision, physical: true };
+        match endpoint.call(path::COMPACT, &request).await {
             // An earlier attempt timed out, but took effect.
             Ok(()) | Err(Failure::Status { code: OUT_OF_RANGE, .. }) => Ok(()),
             Err(failure) => Err(failure),

@@ -63,22 +63,22 @@ pub(super) async fn idle(servers: &[Processes]) {
     }
 }
 
-/// Runs this binary with the arguments `words`, and returns its report. Failed calls are counted in the
-/// report.
+/// Runs this binary with the words of `line` and `--json` against `endpoint`, and returns its report. Failed
+/// calls are counted in the report. The output goes to files called `name`, so concurrent loads need different
+/// names.
 ///
 /// # Errors
 /// [`Failure`] with the process's error output, if it produces no report.
-pub(super) async fn load(directory: &Path, words: &[String]) -> Result<Value, Failure> {
-    named_load(directory, "load", words).await
-}
-
-/// Like [`load`], with the output in files called `name`. Concurrent loads need different names.
-///
-/// # Errors
-/// As [`load`].
-pub(super) async fn named_load(directory: &Path, name: &str, words: &[String]) -> Result<Value, Failure> {
+pub(super) async fn load(
+    directory: &Path,
+    name: &str,
+    line: &str,
+    endpoint: &Endpoint,
+) -> Result<Value, Failure> {
+    let line = format!("{line} --json --endpoint {endpoint}");
+    let words = Vec::from_iter(line.split_whitespace().map(str::to_owned));
     let (report, complaint) = (directory.join(format!("{name}.json")), directory.join(format!("{name}.err")));
-    Process::start_load(words, &report, &complaint)?.wait(GLANCE).await?;
+    Process::start_load(&words, &report, &complaint)?.wait(GLANCE).await?;
     let said = |path: &Path| fs::read_to_string(path).unwrap_or_default();
     serde_json::from_str(&said(&report))
         .map_err(|_| Failure::Transport(format!("no report: {}", said(&complaint).trim())))
@@ -114,16 +114,16 @@ pub(super) async fn run(
     case: &Case,
 ) -> Result<(Value, Option<f64>), Failure> {
     match &case.run {
-        Run::Load(words) => loaded(options, members, words).await,
-        Run::Cold(words) => {
+        Run::Load(line) => loaded(options, members, line).await,
+        Run::Cold(line) => {
             members.kill()?;
             forget_files()?;
             *members = Members::start(options, side).await?;
-            loaded(options, members, words).await
+            loaded(options, members, line).await
         }
-        Run::Churn(words) => {
+        Run::Churn(line) => {
             let device = device_written_bytes();
-            let (mut report, others) = loaded(options, members, words).await?;
+            let (mut report, others) = loaded(options, members, line).await?;
             compact(&members.endpoint(members.leader().await?)).await?;
             idle(&[members.processes()]).await;
             let written = device.zip(device_written_bytes()).map(|(before, after)| after - before);
@@ -148,13 +148,13 @@ pub(super) async fn run(
             let percent = 100.0 * used as f64 / IDLENESS.as_nanos() as f64;
             Ok((json!({"cpu_percent": percent, "resident_bytes": before.resident_bytes}), others.cores()))
         }
-        Run::Kills(words) => {
-            let times = kills(options, side, members, words).await?;
+        Run::Kills(line) => {
+            let times = kills(options, side, members, line).await?;
             Ok((json!({"start_ms": times, "data_bytes": disk_bytes(&options.data(side), "")}), None))
         }
         Run::Restart => {
             let resident = members.processes().sample()?.resident_bytes;
-            let mut report = restart(options, side, members).await?;
+            let mut report = json!({"start_ms": [restart(options, side, members).await?]});
             report["data_bytes"] = json!(disk_bytes(&options.data(side), ""));
             report["resident_bytes"] = json!(resident);
             Ok((report, None))
@@ -162,19 +162,11 @@ pub(super) async fn run(
     }
 }
 
-async fn loaded(
-    options: &Options,
-    members: &Members,
-    words: &[String],
-) -> Result<(Value, Option<f64>), Failure> {
+async fn loaded(options: &Options, members: &Members, line: &str) -> Result<(Value, Option<f64>), Failure> {
     let (port, processes) = (options.metrics_port(members.leader().await?), members.processes());
-    let mut words = words.to_vec();
-    let endpoint = members.load_endpoint().await?.to_string();
-    for word in ["--json", "--endpoint", &endpoint, "--server-pid", &processes.to_string()] {
-        words.push(word.to_owned());
-    }
+    let (line, endpoint) = (format!("{line} --server-pid {processes}"), members.load_endpoint().await?);
     let (others, upkeep) = (Others::begin(Some(processes)), Upkeep::of(port));
-    let mut report = load(&options.directory, &words).await?;
+    let mut report = load(&options.directory, "load", &line, &endpoint).await?;
     let cores = others.cores();
     if let Some((after, before)) = Upkeep::of(port).zip(upkeep) {
         report["upkeep"] = json!(after.since(before));
@@ -182,17 +174,22 @@ async fn loaded(
     Ok((report, cores))
 }
 
-/// Kills the only member or the leader, and measures the time until a read succeeds again.
-async fn restart(options: &Options, side: Side, members: &mut Members) -> Result<Value, Failure> {
-    if options.members > 1 {
-        let begun = clock::now();
-        members.lose_leader().await?;
-        return Ok(json!({"start_ms": [clock::nanos_between(begun, clock::now()) as f64 / 1e6]}));
+/// Kills the only member or the leader, and returns the milliseconds until a read succeeds again.
+async fn restart(options: &Options, side: Side, members: &mut Members) -> Result<f64, Failure> {
+    if options.members == 1 {
+        members.kill()?;
+        return timed_start(options, side, members).await;
     }
-    members.kill()?;
+    let begun = clock::now();
+    members.lose_leader().await?;
+    Ok(begun.elapsed().as_secs_f64() * 1e3)
+}
+
+/// Starts the killed members again, and returns the milliseconds until all serve a read.
+async fn timed_start(options: &Options, side: Side, members: &mut Members) -> Result<f64, Failure> {
     let begun = clock::now();
     *members = Members::start(options, side).await?;
-    Ok(json!({"start_ms": [clock::nanos_between(begun, clock::now()) as f64 / 1e6]}))
+    Ok(begun.elapsed().as_secs_f64() * 1e3)
 }
 
 /// Repeatedly kills all members under load. Returns the sorted restart times in milliseconds.
@@ -200,22 +197,19 @@ async fn kills(
     options: &Options,
     side: Side,
     members: &mut Members,
-    words: &[String],
+    line: &str,
 ) -> Result<Vec<f64>, Failure> {
     let mut times = Vec::new();
     for kill in 0..KILLS {
-        let endpoint = format!("--endpoint={}", members.load_endpoint().await?);
-        let words = [words, &[endpoint, format!("--seed={kill}"), "--json".to_owned()]].concat();
+        let (line, endpoint) = (format!("{line} --seed={kill}"), members.load_endpoint().await?);
         let moment = Duration::from_secs_f64(slot_random(1, kill).random_range(KILL_AFTER));
-        let mut load = Box::pin(load(&options.directory, &words));
+        let mut load = Box::pin(load(&options.directory, "load", &line, &endpoint));
         if let Ok(ended) = tokio::time::timeout(moment, &mut load).await {
             return Err(Failure::Transport(format!("the load ended before the kill: {}", ended?)));
         }
         members.kill()?;
         drop(load);
-        let begun = clock::now();
-        *members = Members::start(options, side).await?;
-        times.push(clock::nanos_between(begun, clock::now()) as f64 / 1e6);
+        times.push(timed_start(options, side, members).await?);
     }
     times.sort_by(f64::total_cmp);
     Ok(times)

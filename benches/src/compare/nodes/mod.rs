@@ -109,11 +109,10 @@ pub(crate) async fn run(options: &Options, side: Side, nodes: u32, seconds: u32)
         (members.load_endpoint().await?, members.processes(), f64::from(seconds) / INTERVALS);
     let line = format!(
         "kubemix --nodes {nodes} --pods-by-node {PODS_PER_NODE} --seconds {seconds} --every {every} --storm restart \
-         --json --endpoint {endpoint} --server-pid {pids}"
+         --server-pid {pids}"
     );
-    let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
     let report = tokio::select! {
-        report = trial::load(&options.directory, &words) => Some(report),
+        report = trial::load(&options.directory, "load", &line, &endpoint) => Some(report),
         () = until_memory_is_exceeded(&pids) => None,
     };
     members.kill()?;
