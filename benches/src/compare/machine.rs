@@ -1,7 +1,7 @@
 //! The benchmark machine, and the CPU that unrelated processes use during a run.
 
-use std::fs;
 use std::time::Instant;
+use std::{fmt, fs};
 
 use procfs_core::process::Stat;
 use procfs_core::{CpuInfo, FromRead as _, Meminfo};
@@ -34,6 +34,13 @@ impl Machine {
             kernel: fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default().trim().to_owned(),
             memory_gib: memory_bytes as f64 / f64::from(1 << 30),
         }
+    }
+}
+
+impl fmt::Display for Machine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Machine { cores, processor, kernel, memory_gib } = self;
+        write!(f, "{cores} cores of {processor}, {memory_gib:.0} GiB, Linux {kernel}")
     }
 }
 

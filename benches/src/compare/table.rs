@@ -25,6 +25,14 @@ pub(crate) fn cell(spread: Option<Spread>) -> String {
     })
 }
 
+/// A markdown table, preceded by an empty line.
+pub(crate) fn table(head: &[impl AsRef<str>], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let head: Vec<String> = head.iter().map(|name| name.as_ref().to_owned()).collect();
+    let rule = vec!["---".to_owned(); head.len()];
+    let lines = [head, rule].into_iter().chain(rows).map(|row| format!("| {} |\n", row.join(" | ")));
+    format!("\n{}", lines.collect::<String>())
+}
+
 /// Renders the page. `plots` names the images that it links to.
 pub(crate) fn page(comparison: &Comparison, groups: &[Group], plots: &[(String, &str)]) -> String {
     let has_etcd = comparison.samples.iter().any(|sample| sample.side == Side::Etcd);
@@ -34,13 +42,9 @@ pub(crate) fn page(comparison: &Comparison, groups: &[Group], plots: &[(String, 
     let loads: Vec<String> = comparison.loads.iter().map(|load| format!("{load:.1}")).collect();
     let _ = writeln!(
         out,
-        "Rounds: {}, with {}. {} cores of {}, {:.0} GiB, Linux {}. Load average after each round: {}.\n",
+        "Rounds: {}, with {}. {machine}. Load average after each round: {}.\n",
         comparison.rounds,
         durations(comparison, groups),
-        machine.cores,
-        machine.processor,
-        machine.memory_gib,
-        machine.kernel,
         loads.join(", ")
     );
     if comparison.members > 1 {

@@ -2,7 +2,7 @@
 
 use super::cluster::VALUE_BYTES;
 use super::results::{Check, Cost, Load, Resource, Results, Shape};
-use crate::compare::table::{cell, short};
+use crate::compare::table::{cell, short, table};
 use crate::load::report::mib;
 
 /// Everything from this line on is taken from the previous page.
@@ -18,12 +18,11 @@ pub(crate) fn page(results: &Results, has_plot: bool, previous: &str) -> String 
     let Results { machine, version, load_average, .. } = results;
     let mut out = format!(
         "# Scale-out with replica sets\n\n\
-         Measured with `keelson-load scale-out` on {} cores of {}, {:.0} GiB, Linux {}. {version}. Load average at the end: \
+         Measured with `keelson-load scale-out` on {machine}. {version}. Load average at the end: \
          {load_average:.1}.\n\n\
          All members and the load generator share this machine's cores and disk, so a larger cluster is not faster here. The figures \
          show how much each member does and holds. [Rates by cluster size](scale-out-rates.md) emulates members on machines of their own. \
-         See [Scale out with replica sets](../operate/sets.md).\n",
-        machine.cores, machine.processor, machine.memory_gib, machine.kernel
+         See [Scale out with replica sets](../operate/sets.md).\n"
     );
     if !results.flags.is_empty() {
         out += &format!("\nMembers ran with `{}`.\n", results.flags.join(" "));
@@ -116,14 +115,6 @@ fn capacities(results: &Results) -> String {
         results.quota_mib,
         table(&["cluster", "MiB of keys and values", "relative"], results.capacities.iter().map(row))
     )
-}
-
-/// A markdown table, preceded by an empty line.
-pub(super) fn table(head: &[impl AsRef<str>], rows: impl IntoIterator<Item = Vec<String>>) -> String {
-    let head: Vec<String> = head.iter().map(|name| name.as_ref().to_owned()).collect();
-    let rule = vec!["---".to_owned(); head.len()];
-    let lines = [head, rule].into_iter().chain(rows).map(|row| format!("| {} |\n", row.join(" | ")));
-    format!("\n{}", lines.collect::<String>())
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use super::sample::{Figures, Sample, Setup};
 use crate::cli::CoresArgs;
 use crate::compare::machine::Machine;
 use crate::compare::samples::Spread;
-use crate::compare::table::{cell, short};
+use crate::compare::table::{cell, short, table};
 
 const LOAD_COLUMNS: &str = "server | setup | serial µs | of the first row | where | busiest member µs | \
     all members µs | writes per entry | writes per sync | measured ops/s | estimated ceiling ops/s | other cores";
@@ -40,11 +40,11 @@ pub(crate) fn tables(samples: &[Sample], machine_cores: usize) -> String {
     let mut text = String::new();
     for load in BTreeSet::from_iter(clusters.iter().map(|row| row.load)) {
         let rows = Vec::from_iter(clusters.iter().filter(|row| row.load == load));
-        text += &table(load.title(), LOAD_COLUMNS, rows.iter().map(|row| row.load_cells(rows[0])));
+        text += &section(load.title(), LOAD_COLUMNS, rows.iter().map(|row| row.load_cells(rows[0])));
     }
     if !singles.is_empty() {
         let cells = singles.iter().map(|row| row.check_cells(&singles, machine_cores));
-        text += &table("Check: updates of pods at a single member", CHECK_COLUMNS, cells);
+        text += &section("Check: updates of pods at a single member", CHECK_COLUMNS, cells);
     }
     text
 }
@@ -132,10 +132,8 @@ impl Row<'_> {
     }
 }
 
-fn table(title: &str, columns: &str, rows: impl Iterator<Item = Vec<String>>) -> String {
-    let rule = "| --- ".repeat(columns.split('|').count());
-    let rows = Vec::from_iter(rows.map(|cells| format!("| {} |\n", cells.join(" | "))));
-    format!("\n## {title}\n\n| {columns} |\n{rule}|\n{}", rows.concat())
+fn section(title: &str, columns: &str, rows: impl Iterator<Item = Vec<String>>) -> String {
+    format!("\n## {title}\n{}", table(&Vec::from_iter(columns.split(" | ")), rows))
 }
 
 #[cfg(test)]

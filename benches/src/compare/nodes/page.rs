@@ -3,13 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::{BOUNDS_MS, MEMORY_GIB_MAX, PODS_PER_NODE, Run, Setup};
-use crate::compare::machine::Machine;
 
 pub(crate) fn page(runs: &[Run], has_plot: bool) -> String {
-    let source = |run: &Run| {
-        let Machine { cores, processor, kernel, memory_gib } = &run.machine;
-        format!("* {}, on {cores} cores of {processor}, {memory_gib:.0} GiB, Linux {kernel}\n", run.version)
-    };
+    let source = |run: &Run| format!("* {}, on {}\n", run.version, run.machine);
     let sources = String::from_iter(BTreeSet::from_iter(runs.iter().map(source)));
     let bounds = BOUNDS_MS.map(|(name, ms)| format!("{ms} ms for {name}")).join(", ");
     let columns = BOUNDS_MS.map(|(name, _)| format!("{name} p99 ms")).join(" | ");

@@ -6,8 +6,7 @@ use super::archive::Setup;
 use super::samples::{Figures, Load, Sample, VALIDATIONS, rate, validations};
 use super::shape::{Shape, Subject};
 use crate::compare::samples::Spread;
-use crate::compare::table::{cell, short};
-use crate::scale_out::page::table;
+use crate::compare::table::{cell, short, table};
 
 /// The heading of a column, and its cell for the rounds of one row.
 type Column = (&'static str, fn(&[&Sample]) -> String);
@@ -48,12 +47,8 @@ pub(super) fn page(series: Option<(&Setup, &[Sample])>, has_plot: bool) -> Strin
         series
     {
         out += &format!(
-            "\nMeasured with `keelson-load scale-out` on {} cores of {}, {:.0} GiB, Linux {}. {label}. {keys} keys, {} TLS, \
+            "\nMeasured with `keelson-load scale-out` on {machine}. {label}. {keys} keys, {} TLS, \
              a peer round trip of {peer_round_trip_us} µs, and syncs of {sync_us} µs.\n",
-            machine.cores,
-            machine.processor,
-            machine.memory_gib,
-            machine.kernel,
             if *tls { "mutual" } else { "no" }
         );
         if !flags.is_empty() {
