@@ -2,6 +2,7 @@
 //!
 //! Loads go to the leader, of either side, or to all members starting with the leader.
 
+use std::path::Path;
 use std::time::Duration;
 
 use tokio::net::TcpListener;
@@ -37,6 +38,28 @@ pub(crate) fn endpoint(port: u16) -> Endpoint {
 
 pub(crate) fn loopback(ports: &[u16], is_secure: bool) -> Endpoint {
     Endpoint::new(ports.iter().map(|port| format!("127.0.0.1:{port}")).collect(), is_secure)
+}
+
+/// The flags that place the member with the client port `port` in a cluster of the members with `ports`. It
+/// listens for peers at the next port, and they connect to `advertised(port)`.
+pub(crate) fn placement_flags(
+    port: u16,
+    ports: impl Iterator<Item = u16>,
+    advertised: impl Fn(u16) -> u16,
+    directory: &Path,
+    is_secure: bool,
+) -> Vec<String> {
+    let (name, url) = (|port| format!("at-{port}"), |port| loopback(&[port], is_secure).to_string());
+    let member = MemberFlags {
+        name: &name(port),
+        data_directory: &directory.join(name(port)),
+        client_url: url(port),
+        listen_peer_url: url(port + 1),
+        peer_url: url(advertised(port)),
+    };
+    let mut flags = member.to_vec();
+    flags.push(initial_cluster(ports.map(|port| (name(port), url(advertised(port))))));
+    flags
 }
 
 impl Options {
@@ -83,20 +106,16 @@ impl Options {
     /// The shell command that starts a member.
     pub(super) fn command(&self, side: Side, port: u16) -> String {
         let program = self.program(side);
-        let url = |port| loopback(&[port], self.conditions.tls).to_string();
-        let advertised = |port| url(self.proxy_port(port).unwrap_or(port + 1));
-        let name = |port| format!("at-{port}");
-        let member = MemberFlags {
-            name: &name(port),
-            data_directory: &self.data(side).join(name(port)),
-            client_url: url(port),
-            listen_peer_url: url(port + 1),
-            peer_url: advertised(port),
-        };
+        let advertised = |port| self.proxy_port(port).unwrap_or(port + 1);
         let mut words = vec![program.binary.display().to_string()];
-        words.extend(member.to_vec());
+        words.extend(placement_flags(
+            port,
+            self.ports(side),
+            advertised,
+            &self.data(side),
+            self.conditions.tls,
+        ));
         words.extend([
-            initial_cluster(self.ports(side).map(|port| (name(port), advertised(port)))),
             format!("--quota-backend-bytes={}", self.quota_bytes.unwrap_or(QUOTA_BYTES)),
             "--log-level=error".to_owned(),
         ]);

@@ -10,9 +10,9 @@ use std::time::Duration;
 use super::results::{Resource, Shape};
 use crate::cli::ScaleOutArgs;
 use crate::client::{Connection, Endpoint, Failure};
-use crate::compare::members::loopback;
+use crate::compare::members::{loopback, placement_flags};
 use crate::compare::upkeep::{metric_sum, scrape};
-use crate::launch::{MemberFlags, Process, check_ports_free, initial_cluster, shell_line};
+use crate::launch::{Process, check_ports_free, shell_line};
 use crate::load::payload::Keys;
 use crate::load::process::{self, Processes};
 
@@ -104,27 +104,17 @@ impl Cluster {
             .map_err(|error| Failure::Usage(format!("cannot create `{}`: {error}", directory.display())))?;
         let mut cluster = Cluster { keys, members: Vec::new(), directory, is_secure };
         let ports: Vec<u16> = (0..commands.len()).map(|member| client_port(port, member)).collect();
-        let url = |port: u16| loopback(&[port], is_secure).to_string();
-        let advertised = |member: usize| url(proxy_ports.get(member).copied().unwrap_or(ports[member] + 1));
-        let name = |member: usize| format!("at-{}", ports[member]);
-        let mut common = vec![
-            initial_cluster((0..ports.len()).map(|member| (name(member), advertised(member)))),
-            format!("--quota-backend-bytes={}", quota_mib << 20),
-            "--log-level=warn".to_owned(),
-        ];
+        let proxies = BTreeMap::from_iter(ports.iter().copied().zip(proxy_ports));
+        let advertised = |port| proxies.get(&port).copied().unwrap_or(port + 1);
+        let mut common =
+            vec![format!("--quota-backend-bytes={}", quota_mib << 20), "--log-level=warn".to_owned()];
         common.extend(flags);
         check_ports_free(ports.iter().flat_map(|port| [*port, port + 1]))?;
-        for (member, &port) in ports.iter().enumerate() {
-            let data = cluster.directory.join(name(member));
-            let own = MemberFlags {
-                name: &name(member),
-                data_directory: &data,
-                client_url: url(port),
-                listen_peer_url: url(port + 1),
-                peer_url: advertised(member),
-            };
-            let line = shell_line(&[&commands[member][..], &own.to_vec(), &common, user_flags].concat());
-            cluster.members.push((port, Process::start_shell(&line, &data.with_extension("log"))?));
+        for (command, &port) in commands.iter().zip(&ports) {
+            let own = placement_flags(port, ports.iter().copied(), advertised, &cluster.directory, is_secure);
+            let line = shell_line(&[&command[..], &own, &common, user_flags].concat());
+            let log = cluster.directory.join(format!("at-{port}.log"));
+            cluster.members.push((port, Process::start_shell(&line, &log)?));
         }
         for (port, server) in &mut cluster.members {
             server.ready(&loopback(&[*port], is_secure), READY_TIMEOUT).await?;
@@ -143,11 +133,7 @@ impl Cluster {
 
     /// One connection to each member.
     pub(crate) async fn connect(&self) -> Result<Vec<Connection>, Failure> {
-        let mut connections = Vec::new();
-        for member in 0..self.members.len() {
-            connections.push(Connection::open(&self.endpoint(member)).await?);
-        }
-        Ok(connections)
+        self.all_members().connect(self.members.len()).await
     }
 
     /// Prints each member's last warnings and errors to stderr.
