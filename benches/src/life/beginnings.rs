@@ -139,11 +139,7 @@ impl Life {
         self.stop_clients();
         let flags = [self.topology_flags(), vec!["--import-etcd-data".to_owned()]].concat();
         for number in self.cluster.numbers() {
-            if self.random.random() {
-                self.cluster.kill(number)?;
-            } else {
-                self.cluster.stop(number).await?;
-            }
+            self.cluster.kill_or_stop(number, self.random.random()).await?;
         }
         self.faults.plan(pick(&mut self.random, &[None, Some(Fault::Kill), Some(Fault::SilentLink)]));
         for number in self.cluster.numbers() {

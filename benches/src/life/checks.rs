@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Result;
 use super::cluster::{Cluster, State};
-use super::workload::{RANGE_STARTS, REQUEST_TIMEOUT, RETRY_PAUSE, VALUE_BYTES, Workload};
+use super::workload::{RANGE_STARTS, REQUEST_TIMEOUT, RETRY_PAUSE, VALUE_BYTES, Workload, until_some};
 use crate::client::wire::{self, WatchCreateRequest};
 use crate::client::{Connection, Failure, stream};
 use crate::rounds::check;
@@ -45,16 +45,12 @@ pub(super) async fn intact_members_serve(
 /// Waits until a member serves a linearizable list, and returns it unchecked.
 pub(super) async fn first_list(cluster: &mut Cluster, number: u16) -> Result<Listing> {
     let (endpoint, last_failure) = (cluster.network.endpoint(number), RefCell::new(String::new()));
-    let retried = async {
-        loop {
-            match timeout(REQUEST_TIMEOUT, list(&endpoint, 0, false)).await {
-                Ok(Ok(listing)) => return listing,
-                Ok(Err(failure)) => last_failure.replace(failure.to_string()),
-                Err(_) => last_failure.replace("no response".to_owned()),
-            };
-            sleep(RETRY_PAUSE).await;
-        }
-    };
+    let retried = until_some(async || {
+        let response = timeout(REQUEST_TIMEOUT, list(&endpoint, 0, false)).await;
+        let listed =
+            response.map_or(Err("no response".to_owned()), |it| it.map_err(|failure| failure.to_string()));
+        listed.map_err(|failure| last_failure.replace(failure)).ok()
+    });
     let listed = cluster.wait(&format!("m{number} serves"), MEMBER_BOUND, retried).await;
     let listing = listed.map_err(|found| match found.rule {
         "timeout" => Finding::new(found.rule, format!("{} ({})", found.detail, last_failure.borrow())),
@@ -97,14 +93,10 @@ pub(super) async fn standbys_follow(cluster: &mut Cluster, workload: &Workload) 
     let seen = workload.highest_seen();
     for number in Vec::from_iter(cluster.standbys.keys().copied()) {
         let endpoint = cluster.network.endpoint(number);
-        let reached = async {
-            loop {
-                match timeout(REQUEST_TIMEOUT, list(&endpoint, 0, true)).await {
-                    Ok(Ok(listing)) if !listing.as_ref().is_ok_and(|it| it.0 < seen) => return listing,
-                    _ => sleep(RETRY_PAUSE).await,
-                }
-            }
-        };
+        let reached = until_some(async || {
+            let listing = timeout(REQUEST_TIMEOUT, list(&endpoint, 0, true)).await.ok()?.ok();
+            listing.filter(|listing| !listing.as_ref().is_ok_and(|it| it.0 < seen))
+        });
         let what = format!("the standby m{number} reaches revision {seen}");
         let (revision, rows) = cluster.wait(&what, MEMBER_BOUND, reached).await??;
         watcher_reaches(cluster, workload, revision).await?;
@@ -170,14 +162,7 @@ pub(super) async fn watch_is_compacted(
             other => Ok(other),
         }
     };
-    let retried = async {
-        loop {
-            match watch().await {
-                Ok(Some(response)) => return response,
-                _ => sleep(RETRY_PAUSE).await,
-            }
-        }
-    };
+    let retried = until_some(async || watch().await.ok().flatten());
     let response = cluster.wait(&format!("a watch from {from} is cancelled"), MEMBER_BOUND, retried).await?;
     if response.canceled && response.compact_revision == compacted && response.events.is_empty() {
         return Ok(());

@@ -245,6 +245,10 @@ impl Cluster {
         self.wait_for_exit(&format!("m{number} shuts down"), SHUTDOWN_MAX, &mut process).await.map(drop)
     }
 
+    pub(super) async fn kill_or_stop(&mut self, number: u16, kills: bool) -> Result {
+        if kills { self.kill(number) } else { self.stop(number).await }
+    }
+
     /// Records that a member has a fault, whose end is not scheduled yet.
     pub(super) fn begin_outage(&mut self, member: u16, fault: Fault) {
         self.member(member).state = State::Unconfirmed;

@@ -83,11 +83,7 @@ impl Life {
         for number in self.cluster.numbers().into_iter().filter(|number| *number != survivors[0]) {
             self.cluster.abandon(number)?;
         }
-        if self.random.random() {
-            self.cluster.kill(survivors[0])?;
-        } else {
-            self.cluster.stop(survivors[0]).await?;
-        }
+        self.cluster.kill_or_stop(survivors[0], self.random.random()).await?;
         let served = served.into_iter().min().expect("there is a survivor");
         Ok(Loss { remedy, survivors, served, stranger, members })
     }
@@ -139,10 +135,8 @@ impl Life {
         self.report("step", format!("{name}: {old:?}, restart {restarts}"));
         let fault = self.faults.take_planned();
         let members = self.member_ids().await?;
-        if restarts && self.random.random() {
-            self.cluster.kill(survivor)?;
-        } else if restarts {
-            self.cluster.stop(survivor).await?;
+        if restarts {
+            self.cluster.kill_or_stop(survivor, self.random.random()).await?;
         }
         self.start_old_members()?;
         // A time before the old cluster's write, if that is backed up, and a revision of the new cluster by then.

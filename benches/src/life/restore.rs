@@ -157,11 +157,7 @@ impl Life {
         let location = self.cluster.directory.join(format!("rescue-{}", self.histories));
         let mut backup = vec!["backup".to_owned(), path_flag("to", &location)];
         for number in self.cluster.numbers() {
-            if self.random.random_ratio(1, 4) {
-                self.cluster.stop(number).await?;
-            } else {
-                self.cluster.kill(number)?;
-            }
+            self.cluster.kill_or_stop(number, !self.random.random_ratio(1, 4)).await?;
         }
         backup
             .extend(survivors.map(|number| path_flag("from-data-dir", &self.cluster.data_directory(number))));

@@ -244,10 +244,15 @@ async fn retry(endpoints: &[Endpoint], path: &'static str, request: &impl prost:
 
 /// As [`renew`], with retries.
 pub(super) async fn renewed(endpoint: &Endpoint) -> i64 {
+    until_some(async || timeout(REQUEST_TIMEOUT, renew(endpoint)).await.ok()?.ok()).await
+}
+
+/// Repeats `attempt`, with pauses, until it has a result.
+pub(super) async fn until_some<T>(mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
     loop {
-        match timeout(REQUEST_TIMEOUT, renew(endpoint)).await {
-            Ok(Ok(ttl_seconds)) => return ttl_seconds,
-            _ => sleep(RETRY_PAUSE).await,
+        match attempt().await {
+            Some(result) => return result,
+            None => sleep(RETRY_PAUSE).await,
         }
     }
 }
