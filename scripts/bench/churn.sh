@@ -14,22 +14,14 @@ set -euo pipefail
 . "$(dirname "$0")/../lib.sh"
 cd "$ROOT"
 : "${BIN:=target/release}" "${DATA:=$(mktemp -d)/data}"
-rounds=10 wait=30 uniform=
-while [ $# -gt 0 ]; do
-  case $1 in
-  --rounds) rounds=$2; shift 2 ;;
-  --wait) wait=$2; shift 2 ;;
-  --uniform) uniform=1; shift ;;
-  --) shift; break ;;
-  *) usage ;;
-  esac
-done
+rounds=10 wait=30 uniform='' FLAGS=()
+parse_options '--rounds=rounds --wait=wait --uniform:uniform=1 --+FLAGS' "$@"
 # A million overwrites more than double the store before they are compacted.
-[ -z "$uniform" ] || set -- --quota-backend-bytes $((8 << 30)) "$@"
+[ -z "$uniform" ] || FLAGS=(--quota-backend-bytes $((8 << 30)) "${FLAGS[@]}")
 port=$(random_port)
 url=http://127.0.0.1:$port
 trap 'stop_processes TERM "${MEMBER_PID:-}"; rm -rf "$DATA"' EXIT
-start_member "$port" "$BIN/keelson" --data-dir "$DATA" --log-level error "$@"
+start_member "$port" "$BIN/keelson" --data-dir "$DATA" --log-level error "${FLAGS[@]}"
 load() { "$BIN/keelson-load" "$@" --endpoint "$url" --connections 8 --calls 8 --seed "$round" --json >/dev/null; }
 
 failed=0

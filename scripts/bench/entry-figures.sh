@@ -14,15 +14,8 @@ set -euo pipefail
 cd "$ROOT"
 PORT=${PORT:-25590}
 LENGTH=10 RATE=500 NODES=3000 SYSCALLS='' FLAGS=()
-while [ $# -gt 0 ]; do
-  case $1 in
-  --seconds) need_number "$1" "${2:-}"; LENGTH=$2; shift 2 ;;
-  --rate) need_number "$1" "${2:-}"; RATE=$2; shift 2 ;;
-  --nodes) need_number "$1" "${2:-}"; NODES=$2; shift 2 ;;
-  --syscalls) need "install it" perf; SYSCALLS=1; shift ;;
-  *) usage ;;
-  esac
-done
+parse_options '--seconds=#LENGTH --rate=#RATE --nodes=#NODES --syscalls:SYSCALLS=1' "$@"
+[ -z "$SYSCALLS" ] || need "install it" perf
 prepare_run
 start_cluster
 await "$CLUSTER_PID" has_version_3

@@ -15,15 +15,8 @@ set -euo pipefail
 . "$(dirname "$0")/../tests/groups/common.sh"
 cd "$ROOT"
 GROUP_COUNT=3 ROUNDS='' PUTS='' QUICK=''
-while [ $# -gt 0 ]; do
-  case $1 in
-  --groups) need_number "$1" "${2:-}"; GROUP_COUNT=$2; shift 2 ;;
-  --rounds) need_number "$1" "${2:-}"; ROUNDS=$2; shift 2 ;;
-  --puts) need_number "$1" "${2:-}"; PUTS=$2; shift 2 ;;
-  --quick) QUICK=1; : "${ROUNDS:=3}" "${PUTS:=24000}"; shift ;;
-  *) usage ;;
-  esac
-done
+parse_options '--groups=#GROUP_COUNT --rounds=#ROUNDS --puts=#PUTS --quick:QUICK=1' "$@"
+[ -z "$QUICK" ] || : "${ROUNDS:=3}" "${PUTS:=24000}"
 : "${SERVER:=target/release/keelson}" "${LOAD:=target/release/keelson-load}" "${PORT:=25190}" "${ROUNDS:=5}" "${PUTS:=60000}"
 [ "$GROUP_COUNT" -gt 1 ] || reject "--groups must be at least 2"
 [ "$PUTS" -ge 100 ] || reject "--puts must be at least 100"

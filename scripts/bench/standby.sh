@@ -12,16 +12,8 @@ set -euo pipefail
 . "$ROOT/scripts/tests/standby.sh"
 : "${SERVER:=$ROOT/target/release/keelson}" "${LOAD:=$ROOT/target/release/keelson-load}" "${PORT:=$(random_port)}"
 rate=5000 seconds=30 ROUND_TRIP_MS=60 FLAGS=()
-while [ $# -gt 0 ]; do
-  [[ ${2:-} =~ ^[1-9][0-9]*$ ]] || usage
-  case $1 in
-  --rate) rate=$2 ;;
-  --seconds) seconds=$2 ;;
-  --round-trip-ms) ROUND_TRIP_MS=$2 ;;
-  *) usage ;;
-  esac
-  shift 2
-done
+parse_options '--rate=rate --seconds=seconds --round-trip-ms=ROUND_TRIP_MS' "$@"
+for number in "$rate" "$seconds" "$ROUND_TRIP_MS"; do [[ $number =~ ^[1-9][0-9]*$ ]] || usage; done
 need 'run cargo build --release' "$SERVER" "$LOAD"
 DIR=$(mktemp -d) load=''
 trap 'stop_processes TERM "$load"; stop_sites; rm -rf "$DIR"' EXIT
