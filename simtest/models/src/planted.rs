@@ -2,8 +2,9 @@
 
 use crate::mix::Mix;
 
+/// Defines a model's `Bug`. If each name is followed by that of a [`Mix`], it also defines `Bug::mix`.
 macro_rules! bugs {
-    ($($(#[doc = $doc:literal])+ $name:ident $mix:ident,)+) => {
+    ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
         /// One rule of the protocol left out.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Bug {
@@ -13,7 +14,12 @@ macro_rules! bugs {
         impl Bug {
             /// Every bug that can be planted in this model.
             pub const ALL: &[Bug] = &[$(Bug::$name,)+];
+        }
+    };
+    ($($(#[doc = $doc:literal])+ $name:ident $mix:ident,)+) => {
+        bugs! { $($(#[doc = $doc])+ $name,)+ }
 
+        impl Bug {
             /// The mix that finds this bug soonest.
             pub(crate) fn mix(self) -> Mix {
                 match self { $(Bug::$name => Mix::$mix,)+ }
@@ -21,6 +27,7 @@ macro_rules! bugs {
         }
     };
 }
+pub(crate) use bugs;
 
 bugs! {
     // Logs and reads

@@ -4,7 +4,7 @@ use std::fmt::{Arguments, Write as _};
 
 use crate::planted::Bug;
 use crate::set::Set;
-use crate::tally::{Event, Tally};
+use crate::tally::Tally;
 
 pub(crate) struct Probe<B = Bug, T = Tally> {
     pub(crate) rng: fastrand::Rng,
@@ -13,12 +13,6 @@ pub(crate) struct Probe<B = Bug, T = Tally> {
     /// The first promise that was broken. It ends the run.
     pub(crate) broken: Option<String>,
     pub(crate) trace: Option<String>,
-}
-
-impl Probe {
-    pub(crate) fn count(&mut self, event: Event) {
-        self.tally.add_to(event, 1);
-    }
 }
 
 impl<B: Copy + PartialEq, T> Probe<B, T> {

@@ -21,6 +21,12 @@ macro_rules! events {
             }
         }
 
+        impl<B> $crate::probe::Probe<B, Tally> {
+            pub(crate) fn count(&mut self, event: Event) {
+                self.tally.add_to(event, 1);
+            }
+        }
+
         impl Tally {
             pub(crate) fn add_to(&mut self, event: Event, times: u64) {
                 self.0[event as usize] += times;

@@ -1,21 +1,6 @@
 //! Bugs that can be planted in a run. Each removes one rule of the protocol, and the checkers must detect it.
 
-macro_rules! bugs {
-    ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
-        /// One rule of the protocol left out.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Bug {
-            $($(#[doc = $doc])+ $name,)+
-        }
-
-        impl Bug {
-            /// Every bug that can be planted in this model.
-            pub const ALL: &[Bug] = &[$(Bug::$name,)+];
-        }
-    };
-}
-
-bugs! {
+crate::planted::bugs! {
     // Writes
     /// A new group leader reports nothing until a cut has passed its fence.
     ReportsAfterFence,

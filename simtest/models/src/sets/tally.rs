@@ -1,7 +1,5 @@
 //! The coverage counters of the model of replica sets.
 
-use super::Probe;
-
 // Each event is followed by its minimum count per 1,000 runs.
 crate::tally::events! {
     Revision 10_000,
@@ -38,10 +36,4 @@ crate::tally::events! {
     SetRemoved 100,
     OldBinaryRefuses 300,
     StuckRevoke 400,
-}
-
-impl Probe {
-    pub(super) fn count(&mut self, event: Event) {
-        self.tally.add_to(event, 1);
-    }
 }
