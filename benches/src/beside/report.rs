@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use clap::ValueEnum as _;
 use serde::Serialize;
 
 use super::spans::{BESIDE, BETWEEN, IDLE};
-use crate::cli::BesideArgs;
+use crate::cli::{BesideArgs, value_name};
 use crate::load::driver::{Plan, Tally};
 use crate::load::process::Used;
 use crate::load::report::{Kind, Server, cpu_us_per};
@@ -62,12 +61,7 @@ impl Report {
         let operations = tally.latency.len();
         Report {
             load: "beside",
-            background: args
-                .background
-                .to_possible_value()
-                .expect("no value is skipped")
-                .get_name()
-                .to_owned(),
+            background: value_name(&args.background),
             amount: args.amount(),
             piece_seconds,
             rate: plan.rate,

@@ -17,7 +17,7 @@ mod transfers;
 mod unread;
 mod watch;
 
-use clap::{Parser, Subcommand};
+use clap::{Parser, Subcommand, ValueEnum};
 
 pub(crate) use beside::BesideArgs;
 pub(crate) use cores::CoresArgs;
@@ -245,6 +245,11 @@ pub(crate) async fn run(command: Command) -> Result<bool, Failure> {
 fn print<R: serde::Serialize>(report: &R, as_json: bool, text: impl Fn(&R) -> String) -> Result<(), Failure> {
     println!("{}", if as_json { files::json(report)? } else { text(report) });
     Ok(())
+}
+
+/// The name of an option's value on the command line.
+pub(crate) fn value_name(value: &impl ValueEnum) -> String {
+    value.to_possible_value().expect("no value is skipped").get_name().to_owned()
 }
 
 fn positive(text: &str) -> Result<f64, String> {

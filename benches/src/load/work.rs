@@ -98,15 +98,9 @@ impl Update {
         slot: usize,
         slots: usize,
     ) -> Self {
+        let (known, values) = (Rc::clone(known), values.clone());
         let (slot, slots) = ((slot % slots) as u64, slots as u64);
-        Update {
-            known: Rc::clone(known),
-            values: values.clone(),
-            random,
-            slot,
-            slots,
-            framer: Framer::default(),
-        }
+        Update { known, values, random, slot, slots, framer: Framer::default() }
     }
 }
 

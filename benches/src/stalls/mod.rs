@@ -18,7 +18,7 @@ use clap::ValueEnum;
 use self::fixture::Fixture;
 use self::probes::Probes;
 use self::row::Row;
-use crate::cli::{Operation, StallsArgs, Topology};
+use crate::cli::{Operation, StallsArgs, Topology, value_name};
 use crate::client::Failure;
 use crate::clock;
 use crate::compare::machine::Machine;
@@ -106,5 +106,5 @@ async fn limited<T>(args: &StallsArgs, work: impl Future<Output = Result<T, Fail
 }
 
 fn name(value: &impl ValueEnum) -> String {
-    value.to_possible_value().expect("no value is skipped").get_name().replace('-', " ")
+    value_name(value).replace('-', " ")
 }
