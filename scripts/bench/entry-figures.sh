@@ -18,7 +18,6 @@ parse_options '--seconds=#LENGTH --rate=#RATE --nodes=#NODES --syscalls:SYSCALLS
 [ -z "$SYSCALLS" ] || need "install it" perf
 prepare_run
 start_cluster
-await "$CLUSTER_PID" has_version_3
 LEADER='' FOLLOWERS=()
 for n in 1 2 3; do
   if [ "$(metric_sum etcd_server_is_leader '' $n)" = 1 ]; then LEADER=$n; else FOLLOWERS+=("$n"); fi
