@@ -105,7 +105,6 @@ struct Flags {
 
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
-    let failed = |error: backup::BackupError| Failure::failed(&error);
     if flags.list || flags.check {
         let catalogue = flags.identity.open(&flags.to)?;
         warn(&catalogue);
@@ -116,7 +115,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     (how.rate, how.is_clean, how.allows_stale) = (flags.rate, flags.clean, flags.allow_stale);
     (how.accepts_fresh_start, how.reinstates) = (flags.accept_fresh_start, flags.reinstate);
     if !flags.recipient.is_empty() || !flags.recipients_file.is_empty() {
-        how.recipients = Some(Recipients::load(&flags.recipient, &flags.recipients_file).map_err(failed)?);
+        how.recipients = Some(Recipients::load(&flags.recipient, &flags.recipients_file)?);
     }
     if let Some(period) = flags.keep_for {
         how.keep_for(period);
@@ -124,15 +123,15 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let keep = flags.keep.map(|keep| keep as usize);
     let prune_to = keep.max(flags.keep_for.and(Some(2)));
     if let Some(keep) = prune_to.filter(|_| flags.dry_run) {
-        return dry_run(&flags.to, keep, &how).map_err(failed);
+        return Ok(dry_run(&flags.to, keep, &how)?);
     }
     reject_private_tmp(&flags.to)?;
     super::waiting::exit_on_signal(backup::release_locks).map_err(|error| Failure::failed(&error))?;
     if !flags.from_data_dir.is_empty() {
         return save_offline(&flags, &how);
     }
-    let mut catalogue = Catalogue::open(&flags.to).map_err(failed)?;
-    catalogue.check_kind(how.recipients.is_some()).map_err(failed)?;
+    let mut catalogue = Catalogue::open(&flags.to)?;
+    catalogue.check_kind(how.recipients.is_some())?;
     warn(&catalogue);
     if flags.prune_first {
         // One backup must outlast a failed copy, however old it is.
@@ -157,7 +156,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
                 "backup from {} failed: {error}; retry, or add other members to --endpoints",
                 client.endpoint()
             )),
-            false => failed(error),
+            false => error.into(),
         })?;
         // A backup that may be stale must not silence the alert on missing ones.
         if !flags.allow_stale {
@@ -173,7 +172,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     }
     let mut text = format!("{}, {} copied\n{}", line(&backup), bytes(copied_bytes), stale_line(&catalogue));
     if let Some(keep) = prune_to {
-        catalogue.prune(keep, how.keep_since_ms).map_err(failed)?;
+        catalogue.prune(keep, how.keep_since_ms)?;
         let gone = before + 1 - catalogue.backups().len();
         let _ = writeln!(text, "old backups removed: {gone}");
         for backup in catalogue.protected() {
@@ -197,15 +196,14 @@ fn dry_run(location: &Path, keep: usize, how: &SaveOptions) -> Result<String, Ba
 }
 
 fn save_offline(flags: &Flags, how: &SaveOptions) -> Result<String, Failure> {
-    let failed = |error: BackupError| Failure::failed(&error);
-    let dirs = DataDirs::open(&flags.from_data_dir, &flags.to).map_err(failed)?;
-    let mut catalogue = Catalogue::open(&flags.to).map_err(failed)?;
+    let dirs = DataDirs::open(&flags.from_data_dir, &flags.to)?;
+    let mut catalogue = Catalogue::open(&flags.to)?;
     warn(&catalogue);
     let mode = if flags.newest_keys { OfflineMode::NewestKeys } else { OfflineMode::Consistent };
     let mut progress = Progress::new();
     let mut told = |at: backup::Progress| progress.tell("copying", at.copied, Unit::Bytes(at.new));
     let (Saved { backup, .. }, recovered) =
-        super::block_on(dirs.save(mode, &mut catalogue, how, &mut told))?.map_err(failed)?;
+        super::block_on(dirs.save(mode, &mut catalogue, how, &mut told))??;
     drop(progress);
     Ok(format!("{}\n{}{}", line(&backup), stale_line(&catalogue), super::backup_offline::report(&recovered)))
 }
@@ -346,13 +344,13 @@ fn line(backup: &Backup) -> String {
 }
 
 fn check(catalogue: &Catalogue) -> Result<String, Failure> {
-    let newest = catalogue.newest().map_err(|error| Failure::failed(&error))?;
+    let newest = catalogue.newest()?;
     let (mut progress, mut done) = (Progress::new(), 0);
     let mut told = |bytes| {
         done += bytes;
         progress.tell("reading", done, Unit::Bytes(newest.bytes()));
     };
-    catalogue.check(newest, &mut told).map_err(|error| Failure::failed(&error))?;
+    catalogue.check(newest, &mut told)?;
     drop(progress);
     Ok(format!("{}: no corruption found\n", line(newest)))
 }

@@ -5,9 +5,9 @@
 
 use std::fmt::Display;
 
-use tonic::Status;
+use tonic::{Code, Response, Status};
 
-use super::output;
+use super::{Failure, output};
 use crate::client::{Client, ClientError, ClientOptions};
 
 /// Runs `attempt` until it succeeds, fails with an error for which `is_retryable` is false, or no usable
@@ -55,5 +55,17 @@ pub(super) async fn read<T>(
         (client, Ok(response)) => Ok((client, Ok(response))),
         (client, Err(ClientError::Refused(status))) => Ok((client, Err(status))),
         (_, Err(error)) => Err(error),
+    }
+}
+
+/// The message of a response, or its error for the user. `lack` says what an endpoint without the method
+/// lacks, as in "has no policy".
+pub(super) fn received<T>(response: Result<Response<T>, Status>, lack: &str) -> Result<T, Failure> {
+    match response {
+        Ok(response) => Ok(response.into_inner()),
+        Err(status) if status.code() == Code::Unimplemented => {
+            Err(Failure::failed(&format!("the endpoint {lack}: it is an etcd, or a Keelson before 0.1.6")))
+        }
+        Err(status) => Err(ClientError::from(status).into()),
     }
 }

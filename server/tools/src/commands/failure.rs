@@ -1,5 +1,6 @@
 //! Defines the error of a subcommand: a message and an exit code.
 
+use crate::backup::BackupError;
 use crate::client::ClientError;
 use crate::config::ConfigError;
 
@@ -34,6 +35,12 @@ impl From<clap::Error> for Failure {
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
+        Failure::failed(&error)
+    }
+}
+
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Self {
         Failure::failed(&error)
     }
 }

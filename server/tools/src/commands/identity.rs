@@ -15,20 +15,15 @@ pub(super) struct IdentityFlags {
 impl IdentityFlags {
     /// Opens backups for reading.
     pub(super) fn open(&self, location: &Path) -> Result<Catalogue, Failure> {
-        let failed = |error| Failure::failed(&error);
-        let catalogue = Catalogue::open_read_only(location).map_err(failed)?;
+        let catalogue = Catalogue::open_read_only(location)?;
         if self.identity.is_empty() {
             return Ok(catalogue);
         }
-        Ok(catalogue.with_identities(Identities::load(&self.identity).map_err(failed)?))
+        Ok(catalogue.with_identities(Identities::load(&self.identity)?))
     }
 
     /// Fails with `reason` if `--identity` is set. For modes of a command that would ignore the flag.
     pub(super) fn reject(&self, reason: &str) -> Result<(), Failure> {
-        if self.identity.is_empty() {
-            Ok(())
-        } else {
-            Err(Failure { text: format!("keelson: --identity {reason}"), code: 2 })
-        }
+        if self.identity.is_empty() { Ok(()) } else { Err(Failure::usage(&format!("--identity {reason}"))) }
     }
 }

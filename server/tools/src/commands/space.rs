@@ -40,10 +40,7 @@ impl ListFlags {
 pub(super) fn key(argument: &OsStr, is_escaped: bool) -> Result<Bytes, Failure> {
     let text = argument.as_encoded_bytes();
     let key = if is_escaped { unescape(text) } else { Some(text.to_vec()) };
-    key.map(Bytes::from).ok_or_else(|| Failure {
-        text: r"keelson: with --escaped, a backslash must begin \xNN or \\".to_owned(),
-        code: 2,
-    })
+    key.map(Bytes::from).ok_or_else(|| Failure::usage(r"with --escaped, a backslash must begin \xNN or \\"))
 }
 
 /// Converts an error from the `keelsonpb.Space` service to a message for the user.

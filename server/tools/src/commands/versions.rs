@@ -5,10 +5,10 @@ use std::ffi::OsString;
 use clap::Parser;
 use serde_json::json;
 
-use super::Failure;
 use super::flags::{StoreFlags, parse};
 use super::table::table;
-use crate::client::{Client, ClientError};
+use super::{Failure, endpoints};
+use crate::client::Client;
 use crate::protocol::pb::keelsonpb::{MemberVersion, VersionListRequest, VersionListResponse};
 
 /// Show the cluster version and the release of each member, as seen by one member
@@ -24,24 +24,16 @@ struct Flags {
 
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
-    let VersionListResponse { cluster_version, members, .. } = super::block_on(list(&flags))??;
+    let list = async |client: &Client| client.versions().version_list(VersionListRequest {}).await;
+    let (_, response) = super::block_on(endpoints::read(&flags.store.store(), list))??;
+    let VersionListResponse { cluster_version, members, .. } =
+        endpoints::received(response, "reports no versions")?;
     if flags.json {
         let members: Vec<_> = members.iter().map(as_json).collect();
         return Ok(format!("{}\n", json!({"cluster_version": cluster_version, "members": members})));
     }
     let head = ["MEMBER", "NAME", "CONNECTED", "VERSION", "COMMIT", "MAX CLUSTER VERSION"];
     Ok(format!("Cluster version: {cluster_version}\n{}", table(head, members.iter().map(row))))
-}
-
-async fn list(flags: &Flags) -> Result<VersionListResponse, Failure> {
-    let list = async |client: &Client| client.versions().version_list(VersionListRequest {}).await;
-    match super::endpoints::read(&flags.store.store(), list).await?.1 {
-        Ok(response) => Ok(response.into_inner()),
-        Err(status) if status.code() == tonic::Code::Unimplemented => Err(Failure::failed(
-            &"the endpoint reports no versions: it is an etcd, or a Keelson before 0.1.6",
-        )),
-        Err(status) => Err(ClientError::from(status).into()),
-    }
 }
 
 fn row(member: &MemberVersion) -> [String; 6] {

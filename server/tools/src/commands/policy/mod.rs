@@ -12,13 +12,13 @@ use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use clap::{Parser, Subcommand};
 use raft::policy::{Method, Policy};
 use serde_json::json;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::document::{from_json, read, text, to_json};
 use super::flags::{StoreFlags, parse};
 use super::table::table;
 use super::{Failure, block_on, bytes, output};
-use crate::client::{Client, ClientError, interval, policy_request};
+use crate::client::{Client, interval, policy_request};
 use crate::protocol::pb::keelsonpb::{PolicyGetRequest, PolicySetRequest, QuotaUsage};
 use review::Usage;
 
@@ -114,9 +114,7 @@ fn set(flags: &Flags, policy: &Policy, dry_run: bool) -> Result<String, Failure>
     if flags.json {
         return Ok(format!("{}\n", json!({"dry_run": dry_run, "changes": changes, "warnings": warnings})));
     }
-    for warning in warnings {
-        output::report(&format!("keelson: warning: {warning}"));
-    }
+    warnings.iter().for_each(|warning| output::warn(warning));
     Ok(text::outcome(&changes, dry_run))
 }
 
@@ -162,8 +160,9 @@ fn classify(flags: &Flags, request: &Classify) -> Result<String, Failure> {
         (Method::Get | Method::Write, Some(key)) => Some((key.clone().into(), Default::default())),
         (Method::List, Some(prefix)) => Some(interval(prefix.as_bytes())),
         (_, Some(_)) => {
-            let text = "keelson: only the methods get, list and write are classified by key; omit KEY";
-            return Err(Failure { text: text.to_owned(), code: 2 });
+            return Err(Failure::usage(
+                "only the methods get, list and write are classified by key; omit KEY",
+            ));
         }
     };
     let policy = match &request.file {
@@ -190,11 +189,5 @@ fn get(flags: &Flags) -> Result<(Policy, Vec<QuotaUsage>), Failure> {
 }
 
 fn received<T>(response: Result<tonic::Response<T>, Status>) -> Result<T, Failure> {
-    match response {
-        Ok(response) => Ok(response.into_inner()),
-        Err(status) if status.code() == Code::Unimplemented => {
-            Err(Failure::failed(&"the endpoint has no policy: it is an etcd, or a Keelson before 0.1.6"))
-        }
-        Err(status) => Err(ClientError::from(status).into()),
-    }
+    super::endpoints::received(response, "has no policy")
 }

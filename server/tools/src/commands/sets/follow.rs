@@ -25,13 +25,10 @@ pub(in crate::commands) async fn find(
     key: &[u8],
     group: u32,
 ) -> Result<Option<RangeMove>, Failure> {
-    let moves = match client.sets().set_list(SetListRequest::default()).await {
-        Ok(status) => status.into_inner().moves,
-        Err(status) => return Err(ClientError::from(status).into()),
-    };
+    let status = client.sets().set_list(SetListRequest::default()).await.map_err(ClientError::from)?;
     let has_key =
         |moving: &RangeMove| moving.key <= key && (moving.range_end.is_empty() || moving.range_end > key);
-    Ok(moves.into_iter().find(|moving| moving.to_group == group && has_key(moving)))
+    Ok(status.into_inner().moves.into_iter().find(|moving| moving.to_group == group && has_key(moving)))
 }
 
 /// Polls the status of the replica sets, reporting progress, and returns the first one that satisfies

@@ -12,7 +12,7 @@ use std::ffi::OsString;
 
 use clap::{Parser, Subcommand};
 use serde_json::json;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use super::flags::{StoreFlags, parse};
 use super::{Failure, block_on, output};
@@ -206,11 +206,5 @@ fn is_drained(status: &SetListResponse, id: u32) -> Result<bool, Failure> {
 }
 
 fn received<T>(response: Result<Response<T>, Status>) -> Result<T, Failure> {
-    match response {
-        Ok(response) => Ok(response.into_inner()),
-        Err(status) if status.code() == Code::Unimplemented => Err(Failure::failed(
-            &"the endpoint knows no replica sets: it is an etcd, or a Keelson before 0.1.6",
-        )),
-        Err(status) => Err(crate::client::ClientError::from(status).into()),
-    }
+    super::endpoints::received(response, "knows no replica sets")
 }
