@@ -473,7 +473,6 @@ fn joined_as_told(origin: &Origin, told: &Told, resolver: Resolver) -> Result<Or
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft::Division;
 
     fn member(id: u64) -> Member {
         Member { id, name: format!("m{id}"), peer_urls: vec![format!("http://m{id}:1")], ..Member::default() }
@@ -530,13 +529,7 @@ mod tests {
 
     #[test]
     fn a_founder_that_has_been_there_is_refused() {
-        let origin = Origin {
-            cluster_id: 7,
-            member_id: 12,
-            founds: true,
-            members: vec![member(11), member(12)],
-            division: Division::default(),
-        };
+        let origin = Origin { members: vec![member(11), member(12)], ..Origin::alone(7, member(12)) };
         for (told, want, why) in [
             (told(7, &[1, 2], &[1]), Ok(()), "the others were faster"),
             (told(7, &[1, 2], &[1, 2]), Err("member c has already been bootstrapped"), "it lost its data"),
@@ -555,13 +548,8 @@ mod tests {
 
     #[test]
     fn a_cluster_that_exists_gives_the_ids() {
-        let origin = Origin {
-            cluster_id: 7,
-            member_id: 2,
-            founds: false,
-            members: vec![member(1), member(2)],
-            division: Division::default(),
-        };
+        let origin =
+            Origin { founds: false, members: vec![member(1), member(2)], ..Origin::alone(7, member(2)) };
         let behind = told(99, &[1], &[1]);
         let joined_well =
             joined(&origin, &[behind, told(99, &[2, 1], &[1])], Resolver::OFFLINE).expect("they match");
@@ -599,13 +587,7 @@ mod tests {
 
     #[test]
     fn a_founder_ignores_only_an_unrelated_cluster() {
-        let origin = Origin {
-            cluster_id: 7,
-            member_id: 2,
-            founds: true,
-            members: vec![member(2), member(13)],
-            division: Division::default(),
-        };
+        let origin = Origin { members: vec![member(2), member(13)], ..Origin::alone(7, member(2)) };
         for (told, want, why) in [
             (told(7 << 32, &[1, 2], &[1, 2]), true, "the old cluster at the same URLs"),
             (told(7 << 32, &[1], &[1]), true, "a reused address"),

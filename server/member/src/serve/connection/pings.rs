@@ -411,6 +411,9 @@ impl Pings {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -497,7 +500,6 @@ mod tests {
 
     #[tokio::test]
     async fn the_goaway_stands_between_two_frames_and_ends_it() {
-        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let (mut client, server) = tokio::io::duplex(4096);
         let mut guarded = Guarded::new(server, SECOND, Intake::default());
         let ping = [0, 0, 8, PING, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8];
@@ -524,8 +526,6 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_probe_passes_between_two_frames_once_enough_was_sent() {
-        use futures_util::FutureExt as _;
-        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let keepalive = [0, 0, 8, PING, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
         let head = [0, 0, 17, DATA, 0, 0, 0, 0, 1];
         let (probe, none) = (probe::FRAME, &[][..]);
@@ -562,8 +562,6 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_probe_waits_for_the_end_of_a_header_block() {
-        use futures_util::FutureExt as _;
-        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let frame = |kind, flags| [0, 0, 1, kind, flags, 0, 0, 0, 1, 7];
         let (first, middle, last) =
             (frame(HEADERS, 0), frame(CONTINUATION, 0), frame(CONTINUATION, END_HEADERS));
@@ -588,7 +586,6 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_probe_passes_on_a_quiet_connection_after_a_second() {
-        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let (mut client, server) = tokio::io::duplex(4096);
         let mut guarded = Guarded::new(server, SECOND, Intake::default());
         client.write_all(PREFACE).await.expect("there is room");
@@ -604,7 +601,6 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_not_http2_passes() {
-        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let (mut client, server) = tokio::io::duplex(4096);
         let mut guarded = Guarded::new(server, SECOND, Intake::default());
         let ping = [0, 0, 0, PING, 0, 0, 0, 0, 0];
