@@ -15,13 +15,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use common::auth::{enable_auth, with_token};
-use common::clients::etcdserverpb::auth_client::AuthClient;
-use common::clients::etcdserverpb::kv_client::KvClient;
-use common::clients::etcdserverpb::lease_client::LeaseClient;
-use common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use common::clients::etcdserverpb::watch_client::WatchClient;
-use common::kv::watch_request;
+use common::auth::{authenticate, enable_auth, with_token};
+use common::kv::{grant, op, txn_of, watch_request};
 use common::program::run_at;
 use common::topology::{Topology, allow_large_requests, topology};
 use common::{Connection, Running, page, served_with, settings, soon, until};
@@ -71,7 +66,7 @@ fn no_request_reads_the_disk_on_a_shard() {
     served_with(settings, dir, async |running| {
         running.until_healthy().await;
         IS_CHECKED.store(true, Ordering::Relaxed);
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         let first_revision = fill(&connection).await;
         set_quotas(running);
         reads(&connection).await;
@@ -80,7 +75,7 @@ fn no_request_reads_the_disk_on_a_shard() {
         writes(&connection).await;
         leases(&connection).await;
         // Enabling authentication ends this watch, which has no user.
-        let mut kv = KvClient::new(connection.clone());
+        let mut kv = connection.kv();
         let last = soon(kv.put(put(key("a", 39)))).await.expect("written").into_inner();
         let last = last.header.expect("a header").revision;
         let previous_values = previous_values_until(events, last).await;
@@ -155,15 +150,13 @@ fn guarded(guard: Bytes, ops: impl IntoIterator<Item = pb::request_op::Request>)
 }
 
 fn txn(ops: impl IntoIterator<Item = pb::request_op::Request>) -> pb::TxnRequest {
-    let success = ops.into_iter().map(|op| pb::RequestOp { request: Some(op) }).collect();
-    pb::TxnRequest { success, ..Default::default() }
+    txn_of(ops.into_iter().map(op))
 }
 
 /// Writes the keys and their leases, and returns the first revision.
 async fn fill(connection: &Connection) -> i64 {
-    let mut leases = LeaseClient::new(connection.clone());
     for id in 1..=LARGE_LEASE {
-        soon(leases.lease_grant(pb::LeaseGrantRequest { id, ttl: 600 })).await.expect("granted");
+        grant(connection, id, 600).await;
     }
     let lease = |n| match n {
         0 | 1 => SMALL_LEASES[n],
@@ -172,14 +165,14 @@ async fn fill(connection: &Connection) -> i64 {
     };
     let keys = PREFIXES.iter().flat_map(|prefix| (0..KEYS).map(move |n| (key(prefix, n), lease(n))));
     let puts = keys.map(|(key, lease)| RequestPut(pb::PutRequest { lease, ..put(key) }));
-    let response = soon(KvClient::new(connection.clone()).txn(txn(puts))).await.expect("written");
+    let response = soon(connection.kv().txn(txn(puts))).await.expect("written");
     evict(connection).await;
     response.into_inner().header.expect("a header").revision
 }
 
 /// Pushes all earlier writes out of the memtable and the log's tail.
 async fn evict(connection: &Connection) {
-    let mut kv = KvClient::new(connection.clone());
+    let mut kv = connection.kv();
     // Long keys fill the memtable. With sets, each set gets some.
     let filler = |prefix: &str, n: usize| Bytes::from(format!("{prefix}~{n}{}", "-".repeat(2_000)));
     for n in 0..4 {
@@ -190,8 +183,7 @@ async fn evict(connection: &Connection) {
             keys.map(|key| RequestPut(pb::PutRequest { value: key.clone(), key, ..Default::default() }));
         soon(kv.txn(txn(puts))).await.expect("written");
     }
-    let mut maintenance = MaintenanceClient::new(connection.clone());
-    soon(maintenance.defragment(pb::DefragmentRequest {})).await.expect("flushed");
+    connection.defragment().await;
     check("evict");
 }
 
@@ -211,7 +203,7 @@ fn set_quotas(running: &Running) {
 }
 
 async fn reads(connection: &Connection) {
-    let mut kv = KvClient::new(connection.clone());
+    let mut kv = connection.kv();
     for key in PREFIXES.map(|prefix| key(prefix, 9)) {
         for serializable in [false, true] {
             let response = cold("get", kv.range(pb::RangeRequest { serializable, ..get(key.clone()) })).await;
@@ -235,7 +227,7 @@ async fn reads(connection: &Connection) {
     let chunks = cold("streamed list", kv.range_stream(all())).await;
     assert!(soon(chunks.all(async |chunk| chunk.is_ok())).await);
 
-    let mut maintenance = MaintenanceClient::new(connection.clone());
+    let mut maintenance = connection.maintenance();
     cold("hash", maintenance.hash_kv(pb::HashKvRequest { revision: 0 })).await;
     cold("hash of a past revision", maintenance.hash_kv(pb::HashKvRequest { revision: 2 })).await;
     let snapshot = soon(maintenance.snapshot(pb::SnapshotRequest {})).await.expect("opened").into_inner();
@@ -264,7 +256,7 @@ async fn watch(
     let create =
         pb::WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() };
     let request = with_token(token, stream::iter([watch_request(create)]).chain(stream::pending()));
-    soon(WatchClient::new(connection.clone()).watch(request)).await.expect("opened").into_inner()
+    soon(connection.watch().watch(request)).await.expect("opened").into_inner()
 }
 
 /// Reads `events` up to `revision`, and counts those that have a previous value.
@@ -281,7 +273,7 @@ async fn previous_values_until(mut events: Streaming<pb::WatchResponse>, revisio
 }
 
 async fn writes(connection: &Connection) {
-    let mut kv = KvClient::new(connection.clone());
+    let mut kv = connection.kv();
     for prefix in PREFIXES {
         let key = |n| key(prefix, n);
         let response = cold("put", kv.put(pb::PutRequest { prev_kv: true, ..put(key(10)) })).await;
@@ -313,7 +305,7 @@ async fn writes(connection: &Connection) {
 }
 
 async fn leases(connection: &Connection) {
-    let (mut kv, mut leases) = (KvClient::new(connection.clone()), LeaseClient::new(connection.clone()));
+    let (mut kv, mut leases) = (connection.kv(), connection.lease());
     let request = pb::LeaseTimeToLiveRequest { id: LARGE_LEASE, keys: true };
     assert_eq!(cold("keys of a lease", leases.lease_time_to_live(request)).await.keys.len(), 18);
     for id in [SMALL_LEASES[0], LARGE_LEASE] {
@@ -331,13 +323,11 @@ async fn leases(connection: &Connection) {
 /// Enables authentication, and sends the requests whose permission depends on the keys of a lease. Returns the
 /// user's token, and the revision of the last request.
 async fn with_permissions(connection: &Connection) -> (String, i64) {
-    let mut auth = AuthClient::new(connection.clone());
     let users = [("root", "secret"), ("user", "secret")];
     enable_auth(connection.clone(), &users, Some((all().key, all().range_end))).await;
-    let login = pb::AuthenticateRequest { name: "user".into(), password: "secret".into() };
-    let token = auth.authenticate(login).await.expect("logged in").into_inner().token;
+    let token = authenticate(connection, "user", "secret").await.expect("logged in");
 
-    let (mut kv, mut leases) = (KvClient::new(connection.clone()), LeaseClient::new(connection.clone()));
+    let (mut kv, mut leases) = (connection.kv(), connection.lease());
     let id = SMALL_LEASES[1];
     let renew = async {
         let request = with_token(&*token, stream::iter([pb::LeaseKeepAliveRequest { id }]));

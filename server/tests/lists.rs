@@ -5,7 +5,7 @@ mod common;
 
 use bytes::Bytes;
 use common::clients::etcdserverpb::kv_client::KvClient;
-use common::kv::{deletion, open_watch, watch_of};
+use common::kv::{deletion, open_watch, put, put_op, txn_of, watch_of};
 use common::{Connection, resident_bytes, served, soon};
 use http_body_util::BodyExt as _;
 use server_base::protocol::pb::etcdserverpb as pb;
@@ -29,12 +29,8 @@ const TOGETHER: usize = 100;
 
 async fn fill(kv: &mut KvClient<Connection>) {
     for first in (0..KEYS).step_by(TOGETHER) {
-        let put = |n| {
-            let put = pb::PutRequest { key: key(n), value: value(n), ..Default::default() };
-            pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
-        };
-        let success = (first..first + TOGETHER).map(put).collect();
-        kv.txn(pb::TxnRequest { success, ..Default::default() }).await.expect("written");
+        let puts = (first..first + TOGETHER).map(|n| put_op(key(n), value(n)));
+        kv.txn(txn_of(puts)).await.expect("written");
     }
 }
 
@@ -45,8 +41,7 @@ fn all() -> pb::RangeRequest {
 #[test]
 fn what_is_made_at_once_is_whole_too() {
     served(async |running| {
-        let mut kv =
-            KvClient::new(Connection::new(running.client).await).max_decoding_message_size(usize::MAX);
+        let mut kv = running.connect().await.kv().max_decoding_message_size(usize::MAX);
         fill(&mut kv).await;
         let read = |range| pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(range)) };
         let txn = pb::TxnRequest { success: vec![read(all()), read(all())], ..Default::default() };
@@ -80,8 +75,7 @@ fn what_is_made_at_once_is_whole_too() {
 #[test]
 fn a_list_of_many_pieces_is_whole() {
     served(async |running| {
-        let mut kv =
-            KvClient::new(Connection::new(running.client).await).max_decoding_message_size(usize::MAX);
+        let mut kv = running.connect().await.kv().max_decoding_message_size(usize::MAX);
         fill(&mut kv).await;
         for (request, rows, more, why) in [
             (all(), KEYS, false, "everything"),
@@ -110,8 +104,8 @@ fn a_list_of_many_pieces_is_whole() {
 #[test]
 fn a_watcher_of_a_large_deletion_gets_one_answer_that_is_whole() {
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut kv = KvClient::new(connection.clone());
+        let connection = running.connect().await;
+        let mut kv = connection.kv();
         fill(&mut kv).await;
         let create = pb::WatchCreateRequest { prev_kv: true, ..watch_of("k", "l") };
         let mut answers = open_watch(&connection, create).await;
@@ -119,8 +113,7 @@ fn a_watcher_of_a_large_deletion_gets_one_answer_that_is_whole() {
             soon(kv.delete_range(deletion("k", "l"))).await.expect("deleted").into_inner().deleted,
             KEYS as i64
         );
-        let put = pb::PutRequest { key: Bytes::from("k"), ..Default::default() };
-        soon(kv.put(put)).await.expect("written");
+        soon(put(&kv, "k", "")).await;
         let told = soon(answers.message()).await.expect("a stream").expect("an answer");
         assert_eq!((told.events.len(), told.fragment), (KEYS, false));
         for (n, event) in told.events.into_iter().enumerate() {
@@ -136,12 +129,12 @@ fn a_watcher_of_a_large_deletion_gets_one_answer_that_is_whole() {
 #[test]
 fn lists_that_nobody_reads_cost_little_and_delay_nobody() {
     served(async |running| {
-        let mut kv = KvClient::new(Connection::new(running.client).await);
+        let mut kv = running.connect().await.kv();
         fill(&mut kv).await;
         let before = resident_bytes();
         let mut unread = Vec::new();
         for _ in 0..40 {
-            let mut connection = Connection::new(running.client).await;
+            let mut connection = running.connect().await;
             let message = prost::Message::encode_to_vec(&all());
             let mut framed = vec![0];
             framed.extend(u32::try_from(message.len()).expect("small").to_be_bytes());
@@ -155,8 +148,7 @@ fn lists_that_nobody_reads_cost_little_and_delay_nobody() {
             unread.push((connection, response));
         }
         for n in 0..50 {
-            let put = pb::PutRequest { key: Bytes::from("x"), value: value(n), ..Default::default() };
-            soon(kv.put(put)).await.expect("written");
+            soon(put(&kv, "x", value(n))).await;
         }
         let grown = resident_bytes().saturating_sub(before);
         assert!(grown < 200 << 20, "40 unread lists of 20 MB took {} MiB", grown >> 20);

@@ -3,12 +3,10 @@
 mod common;
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use bytes::Bytes;
-use common::clients::etcdserverpb::kv_client::KvClient;
-use common::kv::{watch_of, watch_request};
-use common::{Connection, page, resident_bytes, served, soon};
+use common::kv::{put, put_request, try_put, watch_of, watch_request};
+use common::{Connection, eventually, page, resident_bytes, served, soon};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use prost::Message;
@@ -36,8 +34,7 @@ fn kinds() -> Vec<(&'static str, Vec<u8>)> {
     let watch = |key: &'static str, start_revision| {
         framed(&watch_request(pb::WatchCreateRequest { start_revision, prev_kv: true, ..watch_of(key, "l") }))
     };
-    let value = Bytes::from(vec![b'v'; 10_000]);
-    let put = framed(&pb::PutRequest { key: Bytes::from("half"), value, ..Default::default() });
+    let put = framed(&put_request("half", [b'v'; 10_000]));
     let read = pb::RequestOp { request: Some(request_op::Request::RequestRange(all())) };
     vec![
         ("KV/Range", framed(&all())),
@@ -87,22 +84,15 @@ async fn under_way(metrics: SocketAddr) -> [f64; 3] {
 
 /// Polls a condition for up to a minute.
 async fn until(comes: impl AsyncFn() -> bool) {
-    let waiting = async {
-        while !comes().await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), waiting).await.expect("it comes");
+    eventually("the condition", async || comes().await.then_some(())).await;
 }
 
 #[test]
 fn nothing_is_left_of_calls_whose_clients_vanish() {
     served(async |running| {
-        let mut kv = KvClient::new(Connection::new(running.client).await);
+        let connection = running.connect().await;
         for n in 0..200 {
-            let value = Bytes::from(vec![b'v'; 10_000]);
-            let put = pb::PutRequest { key: Bytes::from(format!("k{n}")), value, ..Default::default() };
-            kv.put(put).await.expect("written");
+            put(&connection, format!("k{n}"), [b'v'; 10_000]).await;
         }
         let before = resident_bytes();
         for (path, sent) in kinds() {
@@ -122,8 +112,7 @@ fn nothing_is_left_of_calls_whose_clients_vanish() {
             until(async || under_way(running.metrics).await[0] >= waiting as f64).await;
             clients.shutdown_background();
             until(async || under_way(running.metrics).await == [0.0; 3]).await;
-            let put = pb::PutRequest { key: Bytes::from("x"), ..Default::default() };
-            soon(kv.put(put)).await.expect("nobody else minds");
+            soon(try_put(&connection, "x", "")).await.expect("nobody else minds");
         }
         let grown = resident_bytes().saturating_sub(before);
         assert!(grown < 50 << 20, "{} MiB are left", grown >> 20);

@@ -23,14 +23,11 @@ use server_member::serve::Server;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
-use crate::common::auth::with_token;
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::clients::etcdserverpb::watch_client::WatchClient;
-use crate::common::kv::{deletion, grant, op, put_op, put_request, range, watch_of, watch_request};
-use crate::common::{Connection, RawCodec, Running, served_with, settings, soon};
+use crate::common::auth::{add_user, authenticate, new_password, with_token};
+use crate::common::kv::{
+    deletion, grant, op, put_leased, put_op, put_request, range, watch_of, watch_request,
+};
+use crate::common::{Connection, RawCodec, Running, end, served, served_with, settings, soon, until};
 
 /// The server's wall clock in milliseconds, for tests of token expiry.
 static CALENDAR: AtomicU64 = AtomicU64::new(1_000_000);
@@ -90,25 +87,22 @@ async fn refusal(
     REFUSALS.contains(&&*text).then_some(text)
 }
 
+async fn put_refusal(connection: &Connection, token: Option<&str>, key: &str) -> Option<String> {
+    refusal(connection, token, "/etcdserverpb.KV/Put", put_request(key, "").encode_to_vec()).await
+}
+
 async fn log_in(connection: &Connection, name: &str) -> String {
-    let request = pb::AuthenticateRequest { name: name.to_owned(), password: format!("{name}'s") };
-    let answer = soon(AuthClient::new(connection.clone()).authenticate(request)).await;
-    answer.expect("logged in").into_inner().token
+    authenticate(connection, name, &format!("{name}'s")).await.expect("logged in")
 }
 
 /// Creates the users, then enables authentication.
 async fn introduce(connection: &Connection) {
-    let mut auth = AuthClient::new(connection.clone());
-    let user = |name: &str| pb::AuthUserAddRequest {
-        name: name.to_owned(),
-        password: format!("{name}'s"),
-        ..Default::default()
-    };
-    soon(auth.user_add(user("root"))).await.expect("added");
+    let mut auth = connection.auth();
+    add_user(connection, "root", Some("root's")).await;
     let grant = |name: &str| pb::AuthUserGrantRoleRequest { user: name.to_owned(), role: name.to_owned() };
     soon(auth.user_grant_role(grant("root"))).await.expect("granted");
     for (name, permissions) in USERS {
-        soon(auth.user_add(user(name))).await.expect("added");
+        add_user(connection, name, Some(&format!("{name}'s"))).await;
         soon(auth.role_add(pb::AuthRoleAddRequest { name: name.to_owned() })).await.expect("added");
         for (kind, key, range_end) in permissions {
             let perm =
@@ -127,14 +121,6 @@ fn with_auth(wall_clock: fn() -> u64, test: impl AsyncFnOnce(&mut Running)) {
     settings.wall_clock = wall_clock;
     settings.auth = AuthSettings { bcrypt_cost: 4, token_ttl: TTL, jwt: None };
     served_with(settings, dir, test);
-}
-
-fn new_password(name: &str, password: &str) -> pb::AuthUserChangePasswordRequest {
-    pb::AuthUserChangePasswordRequest {
-        name: name.to_owned(),
-        password: password.to_owned(),
-        ..Default::default()
-    }
 }
 
 /// A transaction with this success branch, and a comparison of `key` that always fails.
@@ -343,12 +329,11 @@ fn every_method_looks_at_who_calls() {
     with_auth(
         || CALENDAR.load(Ordering::SeqCst),
         async |running| {
-            let connection = Connection::new(running.client).await;
+            let connection = running.connect().await;
             for (id, key) in [(1, Some("own/l")), (2, Some("foreign/l")), (3, None), (4, None)] {
                 grant(&connection, id, 3600).await;
                 if let Some(key) = key {
-                    let put = pb::PutRequest { lease: id, ..put_request(key, "") };
-                    soon(KvClient::new(connection.clone()).put(put)).await.expect("put");
+                    soon(put_leased(&connection, key, "", id)).await;
                 }
             }
             introduce(&connection).await;
@@ -378,11 +363,7 @@ fn every_method_looks_at_who_calls() {
                 assert_eq!(refused(Some(&root)).await, None, "{path}: {why}: root");
             }
             // Authentication is now disabled.
-            assert_eq!(
-                refusal(&connection, None, "/etcdserverpb.KV/Put", put_request("a", "").encode_to_vec())
-                    .await,
-                None
-            );
+            assert_eq!(put_refusal(&connection, None, "a").await, None);
         },
     );
 }
@@ -397,108 +378,89 @@ fn by<T>(token: &str, message: T) -> Request<T> {
 
 #[test]
 fn logins_end_with_their_reason_and_survive_a_restart() {
-    with_auth(
-        || 0,
-        async |running| {
-            let connection = Connection::new(running.client).await;
-            introduce(&connection).await;
-            let mut auth = AuthClient::new(connection.clone());
-            let (root, owner, writer) = (
-                log_in(&connection, "root").await,
-                log_in(&connection, "owner").await,
-                log_in(&connection, "writer").await,
-            );
-            let may = async |connection: &Connection, token: &str| {
-                let mut kv = KvClient::new(connection.clone());
-                soon(kv.put(by(token, put_request("own/a", ""))))
-                    .await
-                    .map_err(|status| status.message().to_owned())
-                    .map(drop)
-            };
-            assert_eq!(may(&connection, &owner).await, Ok(()));
+    served(async |running| {
+        let connection = running.connect().await;
+        introduce(&connection).await;
+        let mut auth = connection.auth();
+        let (root, owner, writer) = (
+            log_in(&connection, "root").await,
+            log_in(&connection, "owner").await,
+            log_in(&connection, "writer").await,
+        );
+        let may = async |connection: &Connection, token: &str| {
+            let mut kv = connection.kv();
+            soon(kv.put(by(token, put_request("own/a", ""))))
+                .await
+                .map_err(|status| status.message().to_owned())
+                .map(drop)
+        };
+        assert_eq!(may(&connection, &owner).await, Ok(()));
 
-            // Unrelated changes invalidate no token, and changed permissions apply at once.
-            let permission = pb::AuthRoleRevokePermissionRequest {
-                role: "writer".into(),
-                key: "own/".into(),
-                range_end: "own0".into(),
-            };
-            soon(auth.role_revoke_permission(by(&root, permission))).await.expect("revoked");
-            assert_eq!(may(&connection, &writer).await, Err(DENIED.to_owned()));
-            assert_eq!(may(&connection, &owner).await, Ok(()));
+        // Unrelated changes invalidate no token, and changed permissions apply at once.
+        let permission = pb::AuthRoleRevokePermissionRequest {
+            role: "writer".into(),
+            key: "own/".into(),
+            range_end: "own0".into(),
+        };
+        soon(auth.role_revoke_permission(by(&root, permission))).await.expect("revoked");
+        assert_eq!(may(&connection, &writer).await, Err(DENIED.to_owned()));
+        assert_eq!(may(&connection, &owner).await, Ok(()));
 
-            running.restart().await;
-            let connection = Connection::new(running.client).await;
-            let mut auth = AuthClient::new(connection.clone());
-            assert_eq!(may(&connection, &owner).await, Ok(()), "it is still logged in");
+        running.restart().await;
+        let connection = running.connect().await;
+        let mut auth = connection.auth();
+        assert_eq!(may(&connection, &owner).await, Ok(()), "it is still logged in");
 
-            let change = new_password("owner", "another");
-            soon(auth.user_change_password(by(&root, change))).await.expect("changed");
-            assert_eq!(may(&connection, &owner).await, Err(BAD_TOKEN.to_owned()), "the password is another");
-            // A token from before a restore, whose index is beyond the current log.
-            let token = format!("{}.{}", "a".repeat(16), u64::MAX);
-            let refused = tokio::time::timeout(Duration::from_secs(2), may(&connection, &token)).await;
-            assert_eq!(refused.expect("told at once, so that it logs in again"), Err(BAD_TOKEN.to_owned()));
-            for (name, password, code, text, why) in [
-                ("owner", "owner's", Code::InvalidArgument, "the old password"),
-                ("eve", "eve's", Code::InvalidArgument, "nobody"),
-                ("cert", "", Code::Unknown, "who has no password"),
-            ]
-            .map(|(name, password, code, why)| {
-                let text = match code {
-                    Code::Unknown => "auth: authentication failed, password was given for no password user",
-                    _ => "etcdserver: authentication failed, invalid user ID or password",
-                };
-                (name, password, code, text, why)
-            }) {
-                if name == "cert" {
-                    let options = Some(UserAddOptions { no_password: true });
-                    let add = pb::AuthUserAddRequest { name: name.into(), options, ..Default::default() };
-                    soon(auth.user_add(by(&root, add))).await.expect("added");
-                }
-                let request = pb::AuthenticateRequest { name: name.into(), password: password.into() };
-                let refused = soon(auth.authenticate(request)).await.expect_err(why);
-                assert_eq!((refused.code(), refused.message()), (code, text), "{why}");
+        let change = new_password("owner", "another");
+        soon(auth.user_change_password(by(&root, change))).await.expect("changed");
+        assert_eq!(may(&connection, &owner).await, Err(BAD_TOKEN.to_owned()), "the password is another");
+        // A token from before a restore, whose index is beyond the current log.
+        let token = format!("{}.{}", "a".repeat(16), u64::MAX);
+        let refused = tokio::time::timeout(Duration::from_secs(2), may(&connection, &token)).await;
+        assert_eq!(refused.expect("told at once, so that it logs in again"), Err(BAD_TOKEN.to_owned()));
+        let invalid =
+            (Code::InvalidArgument, "etcdserver: authentication failed, invalid user ID or password");
+        let unwanted =
+            (Code::Unknown, "auth: authentication failed, password was given for no password user");
+        for (name, password, want, why) in [
+            ("owner", "owner's", invalid, "the old password"),
+            ("eve", "eve's", invalid, "nobody"),
+            ("cert", "", unwanted, "who has no password"),
+        ] {
+            if name == "cert" {
+                let options = Some(UserAddOptions { no_password: true });
+                let add = pb::AuthUserAddRequest { name: name.into(), options, ..Default::default() };
+                soon(auth.user_add(by(&root, add))).await.expect("added");
             }
-            soon(auth.auth_disable(by(&root, pb::AuthDisableRequest {}))).await.expect("disabled");
-            soon(auth.auth_enable(pb::AuthEnableRequest {})).await.expect("enabled");
-            assert_eq!(may(&connection, &root).await, Err(BAD_TOKEN.to_owned()), "it was off since");
-        },
-    );
+            let refused = authenticate(&connection, name, password).await.expect_err(why);
+            assert_eq!((refused.code(), refused.message()), want, "{why}");
+        }
+        soon(auth.auth_disable(by(&root, pb::AuthDisableRequest {}))).await.expect("disabled");
+        soon(auth.auth_enable(pb::AuthEnableRequest {})).await.expect("enabled");
+        assert_eq!(may(&connection, &root).await, Err(BAD_TOKEN.to_owned()), "it was off since");
+    });
 }
 
 #[test]
 fn a_lease_ends_whatever_becomes_of_who_granted_it() {
-    with_auth(
-        || 0,
-        async |running| {
-            let connection = Connection::new(running.client).await;
-            introduce(&connection).await;
-            let root = log_in(&connection, "root").await;
-            let mut leases = LeaseClient::new(connection.clone());
-            soon(leases.lease_grant(by(&root, pb::LeaseGrantRequest { ttl: 5, id: 7 })))
-                .await
-                .expect("granted");
-            let mut kv = KvClient::new(connection.clone());
-            let leased = pb::PutRequest { lease: 7, ..put_request("own/a", "") };
-            soon(kv.put(by(&root, leased))).await.expect("put");
-            let change = new_password("root", "another");
-            soon(AuthClient::new(connection).user_change_password(by(&root, change))).await.expect("changed");
-            running.restart().await;
+    served(async |running| {
+        let connection = running.connect().await;
+        introduce(&connection).await;
+        let root = log_in(&connection, "root").await;
+        let mut leases = connection.lease();
+        soon(leases.lease_grant(by(&root, pb::LeaseGrantRequest { ttl: 5, id: 7 }))).await.expect("granted");
+        let mut kv = connection.kv();
+        let leased = pb::PutRequest { lease: 7, ..put_request("own/a", "") };
+        soon(kv.put(by(&root, leased))).await.expect("put");
+        let change = new_password("root", "another");
+        soon(connection.auth().user_change_password(by(&root, change))).await.expect("changed");
+        running.restart().await;
 
-            let connection = Connection::new(running.client).await;
-            let owner = log_in(&connection, "owner").await;
-            let mut kv = KvClient::new(connection);
-            let ended = async {
-                while soon(kv.range(by(&owner, range("own/a", "")))).await.expect("read").into_inner().count
-                    > 0
-                {
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
-            };
-            soon(ended).await;
-        },
-    );
+        let connection = running.connect().await;
+        let owner = log_in(&connection, "owner").await;
+        let get = || by(&owner, range("own/a", ""));
+        until(async || connection.kv().range(get()).await.expect("read").into_inner().count == 0).await;
+    });
 }
 
 #[test]
@@ -515,16 +477,15 @@ fn signed_tokens_are_good_until_their_user_changes() {
     let mut settings = settings(&dir.path().join("data"));
     settings.auth.jwt = Some(Arc::new(Jwt::open(&jwt).expect("a secret")));
     served_with(settings, dir, async |running| {
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         introduce(&connection).await;
         let (root, owner) = (log_in(&connection, "root").await, log_in(&connection, "owner").await);
         assert_eq!(owner.split('.').count(), 3, "a signed one");
         let may = async |token: &str| {
-            let answer =
-                soon(KvClient::new(connection.clone()).put(by(token, put_request("own/a", "")))).await;
+            let answer = soon(connection.kv().put(by(token, put_request("own/a", "")))).await;
             answer.map(drop).map_err(|status| (status.code(), status.message().to_owned()))
         };
-        let mut auth = AuthClient::new(connection.clone());
+        let mut auth = connection.auth();
         soon(auth.user_delete(by(&root, pb::AuthUserDeleteRequest { name: "other".into() })))
             .await
             .expect("gone");
@@ -541,48 +502,37 @@ fn signed_tokens_are_good_until_their_user_changes() {
 
 #[test]
 fn a_backup_has_the_users() {
-    with_auth(
-        || 0,
-        async |running| {
-            let connection = Connection::new(running.client).await;
-            introduce(&connection).await;
-            let root = log_in(&connection, "root").await;
-            let mut maintenance = MaintenanceClient::new(connection.clone());
-            let snapshot = soon(maintenance.snapshot(by(&root, pb::SnapshotRequest {}))).await;
-            let mut blobs = snapshot.expect("begun").into_inner();
-            let mut copy = Vec::new();
-            while let Some(part) = soon(blobs.message()).await.expect("a part") {
-                copy.extend_from_slice(&part.blob);
-            }
-            let folder = tempfile::tempdir().expect("a directory");
-            let file = folder.path().join("copy.db");
-            std::fs::write(&file, copy).expect("written");
+    served(async |running| {
+        let connection = running.connect().await;
+        introduce(&connection).await;
+        let root = log_in(&connection, "root").await;
+        let mut maintenance = connection.maintenance();
+        let snapshot = soon(maintenance.snapshot(by(&root, pb::SnapshotRequest {}))).await;
+        let mut blobs = snapshot.expect("begun").into_inner();
+        let mut copy = Vec::new();
+        while let Some(part) = soon(blobs.message()).await.expect("a part") {
+            copy.extend_from_slice(&part.blob);
+        }
+        let folder = tempfile::tempdir().expect("a directory");
+        let file = folder.path().join("copy.db");
+        std::fs::write(&file, copy).expect("written");
 
-            let other = settings(&folder.path().join("data"));
-            server_base::import::run(&file, &other, Default::default(), &mut |_| ()).expect("imported");
-            let started = tokio::task::spawn_blocking(move || Server::start(other)).await.expect("no panic");
-            let server = started.expect("it starts");
-            let connection = Connection::new(server.addresses()[0]).await;
-            assert_eq!(
-                refusal(&connection, None, "/etcdserverpb.KV/Put", put_request("own/a", "").encode_to_vec())
-                    .await
-                    .as_deref(),
-                Some(NO_NAME),
-                "authentication is on"
-            );
-            let writer = log_in(&connection, "writer").await;
-            for (key, want) in [("own/a", None), ("foreign/a", Some(DENIED))] {
-                let put = put_request(key, "").encode_to_vec();
-                let refused = refusal(&connection, Some(&writer), "/etcdserverpb.KV/Put", put);
-                assert_eq!(refused.await.as_deref(), want, "{key}");
-            }
-            server.stop();
-            tokio::task::spawn_blocking(move || server.wait())
-                .await
-                .expect("no panic")
-                .expect("it ends well");
-        },
-    );
+        let other = settings(&folder.path().join("data"));
+        server_base::import::run(&file, &other, Default::default(), &mut |_| ()).expect("imported");
+        let started = tokio::task::spawn_blocking(move || Server::start(other)).await.expect("no panic");
+        let server = started.expect("it starts");
+        let connection = Connection::new(server.addresses()[0]).await;
+        assert_eq!(
+            put_refusal(&connection, None, "own/a").await.as_deref(),
+            Some(NO_NAME),
+            "authentication is on"
+        );
+        let writer = log_in(&connection, "writer").await;
+        for (key, want) in [("own/a", None), ("foreign/a", Some(DENIED))] {
+            assert_eq!(put_refusal(&connection, Some(&writer), key).await.as_deref(), want, "{key}");
+        }
+        tokio::task::spawn_blocking(move || end(server)).await.expect("it ends well");
+    });
 }
 
 /// Opens a stream with a watch for each of `keys`, whose IDs count from 0.
@@ -592,11 +542,9 @@ async fn watching(
     keys: &[&'static str],
 ) -> tonic::Streaming<pb::WatchResponse> {
     let creates: Vec<_> = keys.iter().map(|key| watch(key, "")).collect();
-    let mut request = Request::new(tokio_stream::iter(creates));
-    if let Some(user) = user {
-        request.metadata_mut().insert("token", log_in(connection, user).await.parse().expect("text"));
-    }
-    let responses = soon(WatchClient::new(connection.clone()).watch(request)).await;
+    let token = if let Some(user) = user { Some(log_in(connection, user).await) } else { None };
+    let request = with_token(token.as_deref(), tokio_stream::iter(creates));
+    let responses = soon(connection.watch().watch(request)).await;
     let mut responses = responses.expect("opened").into_inner();
     for _ in keys {
         assert!(!soon(responses.message()).await.expect("no error").expect("created").canceled);
@@ -615,7 +563,7 @@ fn a_watch_ends_with_its_permission_but_not_with_its_token() {
     with_auth(
         || NOW.load(Ordering::SeqCst),
         async |running| {
-            let connection = Connection::new(running.client).await;
+            let connection = running.connect().await;
             let mut anonymous = watching(&connection, None, &["own/a"]).await;
             introduce(&connection).await;
             let mut owner = watching(&connection, Some("owner"), &["own/a", "own/z"]).await;

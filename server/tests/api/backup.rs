@@ -10,14 +10,13 @@ use server_base::client::{Client, ClientOptions};
 use server_base::protocol::pb::etcdserverpb as pb;
 use server_base::settings::Settings;
 use server_tools::backup::undo::{Options, Outcome, Plan, Point, Selection, Source};
-use server_tools::backup::{At, BackupError, Catalogue, ExpiredKeys, Saved, restore, save};
+use server_tools::backup::{
+    At, BackupError, Catalogue, ExpiredKeys, Restored, Saved, restore, save, save_cluster,
+};
 use server_tools::diff::{Change, Counts};
 
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::kv::{deletion, put, put_leased, range};
-use crate::common::{Connection, Running, block_on, connect, served_with, settings, soon, until};
+use crate::common::kv::{deletion, put, put_leased};
+use crate::common::{Connection, Running, block_on, connect, paths, served_with, settings, soon, until};
 
 fn now_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
@@ -47,47 +46,45 @@ async fn backup(running: &Running, folder: &Path) -> Saved {
 
 /// Puts `count` values of 3 kB to 200 keys, every seventh with lease 7. Returns the last revision.
 async fn write(running: &Running, count: usize) -> i64 {
-    let mut kv = KvClient::new(Connection::new(running.client).await);
-    let mut revision = 0;
+    let (connection, mut revision) = (running.connect().await, 0);
     for n in 0..count {
-        let put = pb::PutRequest {
-            key: format!("k{:03}", n * 7 % 200).into(),
-            value: vec![b'a' + (n % 26) as u8; 3000].into(),
-            lease: if n % 7 == 0 { 7 } else { 0 },
-            ..Default::default()
-        };
-        revision = kv.put(put).await.expect("put").into_inner().header.expect("a header").revision;
+        let (key, value) = (format!("k{:03}", n * 7 % 200), vec![b'a' + (n % 26) as u8; 3000]);
+        revision = put_leased(&connection, key, value, if n % 7 == 0 { 7 } else { 0 }).await;
     }
     revision
 }
 
 async fn grant(running: &Running) {
-    let mut leases = LeaseClient::new(Connection::new(running.client).await);
+    let mut leases = running.connect().await.lease();
     leases.lease_grant(pb::LeaseGrantRequest { ttl: 1234, id: 7 }).await.expect("granted");
 }
 
+/// Grants the lease, writes `count` values and takes a backup.
+async fn backup_of_writes(running: &Running, count: usize, folder: &Path) -> Saved {
+    grant(running).await;
+    write(running, count).await;
+    backup(running, folder).await
+}
+
 async fn compact(running: &Running, revision: i64) {
-    let mut kv = KvClient::new(Connection::new(running.client).await);
-    kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("compacted");
+    running.connect().await.compact(revision).await;
 }
 
 /// The hash of the history up to `revision`.
 async fn hash(running: &Running, revision: i64) -> (u32, i64, i64) {
-    let mut maintenance = MaintenanceClient::new(Connection::new(running.client).await);
-    let hash = maintenance.hash_kv(pb::HashKvRequest { revision }).await.expect("hashed").into_inner();
+    let hash = running.connect().await.hash(revision).await;
     (hash.hash, hash.compact_revision, hash.header.expect("a header").revision)
 }
 
 /// Restores to `at`, and checks the new member's revision and hash.
 fn check(folder: &Path, at: At, (revision, want): (i64, u32)) {
-    let dir = tempfile::tempdir().expect("a directory");
-    let restored = restore_unbumped(folder, at, &small(dir.path())).expect("restored");
+    let (restored, dir) = restore_anew(folder, at).expect("restored");
     assert_eq!(restored.revision, revision, "{at:?}");
     served_with(small(dir.path()), dir, async |running| {
         let (found, _, newest) = hash(running, 0).await;
         assert_eq!((found, newest), (want, revision), "{at:?}");
         let asked = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
-        let mut leases = LeaseClient::new(Connection::new(running.client).await);
+        let mut leases = running.connect().await.lease();
         let lease = leases.lease_time_to_live(asked).await.expect("told").into_inner();
         assert_eq!((lease.granted_ttl, lease.keys.len() > 10), (1234, true), "{at:?}");
         assert_eq!(write(running, 1).await, revision + 1, "it goes on");
@@ -111,8 +108,7 @@ fn every_moment_since_the_compaction_comes_back_and_only_new_files_are_copied() 
         moments.push((At::Time(now_ms()), (revision, hash(running, revision).await.0)));
         tokio::time::sleep(Duration::from_millis(5)).await;
         // Restores to earlier points must not include this revocation.
-        let mut leases = LeaseClient::new(Connection::new(running.client).await);
-        leases.lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await.expect("revoked");
+        running.connect().await.revoke(7).await;
         grant(running).await;
         let revision = write(running, 100).await;
         let second = backup(running, folder.path()).await;
@@ -123,10 +119,7 @@ fn every_moment_since_the_compaction_comes_back_and_only_new_files_are_copied() 
         // Later writes and compactions must not affect the backups.
         compact(running, revision).await;
         write(running, 500).await;
-        MaintenanceClient::new(Connection::new(running.client).await)
-            .defragment(pb::DefragmentRequest {})
-            .await
-            .expect("defragmented");
+        running.connect().await.defragment().await;
     });
     for (at, want) in moments {
         check(folder.path(), at, want);
@@ -146,8 +139,9 @@ fn every_moment_since_the_compaction_comes_back_and_only_new_files_are_copied() 
 
 /// Whether a file in `folder` contains `text`.
 fn holds(folder: &Path, text: &str) -> bool {
-    let mut files = std::fs::read_dir(folder).expect("there").map(|entry| entry.expect("read").path());
-    files.any(|path| String::from_utf8_lossy(&std::fs::read(path).expect("read")).contains(text))
+    paths(folder)
+        .iter()
+        .any(|path| String::from_utf8_lossy(&std::fs::read(path).expect("read")).contains(text))
 }
 
 #[test]
@@ -155,9 +149,8 @@ fn a_value_that_is_compacted_before_its_file_is_first_copied_is_left_out() {
     let (folder, snapshot) =
         (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("another"));
     let copy_files = |from: &Path, to: &Path| {
-        let files = |dir| std::fs::read_dir(dir).expect("there").map(|entry| entry.expect("read").path());
-        files(to).for_each(|path| std::fs::remove_file(path).expect("removed"));
-        for path in files(from).filter(|path| path.is_file()) {
+        paths(to).iter().for_each(|path| std::fs::remove_file(path).expect("removed"));
+        for path in paths(from).into_iter().filter(|path| path.is_file()) {
             std::fs::copy(&path, to.join(path.file_name().expect("a name"))).expect("copied");
         }
     };
@@ -237,22 +230,14 @@ fn a_backup_that_was_cut_off_is_none_and_the_next_one_goes_on() {
 fn damage_is_found_and_old_backups_go_with_their_files() {
     let folder = tempfile::tempdir().expect("a directory");
     served(async |running| {
-        grant(running).await;
-        write(running, 300).await;
-        backup(running, folder.path()).await;
+        backup_of_writes(running, 300, folder.path()).await;
         write(running, 300).await;
         compact(running, 600).await;
-        MaintenanceClient::new(Connection::new(running.client).await)
-            .defragment(pb::DefragmentRequest {})
-            .await
-            .expect("defragmented");
+        running.connect().await.defragment().await;
         backup(running, folder.path()).await;
     });
     std::fs::write(folder.path().join("notes"), "mine").expect("written");
-    let size = || -> u64 {
-        let files = std::fs::read_dir(folder.path()).expect("there").map(|entry| entry.expect("read"));
-        files.map(|entry| entry.metadata().expect("read").len()).sum()
-    };
+    let size = || paths(&folder).iter().map(|path| path.metadata().expect("read").len()).sum::<u64>();
     let before = size();
     let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
     assert_eq!(catalogue.prune(1, None).expect("pruned"), 1);
@@ -261,7 +246,7 @@ fn damage_is_found_and_old_backups_go_with_their_files() {
     let newest = catalogue.backups()[0].clone();
     assert_eq!(newest.revision, 601);
     catalogue.check(&newest, &mut |_| ()).expect("whole");
-    let files = std::fs::read_dir(folder.path()).expect("there").map(|entry| entry.expect("read").path());
+    let files = paths(&folder).into_iter();
     let largest = files.max_by_key(|path| path.metadata().expect("read").len()).expect("there are files");
     let mut bytes = std::fs::read(&largest).expect("read");
     let middle = bytes.len() / 2;
@@ -288,8 +273,7 @@ fn a_revision_is_that_of_the_time_since_the_last_restore() {
         backup(running, folder.path()).await;
     });
     std::thread::sleep(Duration::from_millis(5));
-    let dir = tempfile::tempdir().expect("a directory");
-    restore_unbumped(folder.path(), At::Revision(3), &small(dir.path())).expect("restored");
+    let (_, dir) = restore_anew(folder.path(), At::Revision(3)).expect("restored");
     let between = now_ms();
     std::thread::sleep(Duration::from_millis(5));
     served_with(small(dir.path()), dir, async |running| {
@@ -332,8 +316,7 @@ fn a_moment_that_was_restored_twice_has_two_futures() {
         backup(running, folder.path()).await;
     });
     for (future, values) in [("first", 5), ("second", 7)] {
-        let dir = tempfile::tempdir().expect("a directory");
-        restore_unbumped(folder.path(), At::Time(moment), &small(dir.path())).expect("restored");
+        let (_, dir) = restore_anew(folder.path(), At::Time(moment)).expect("restored");
         served_with(small(dir.path()), dir, async |running| {
             let mut revision = 2;
             for value in 0..values {
@@ -345,16 +328,14 @@ fn a_moment_that_was_restored_twice_has_two_futures() {
             backup(running, folder.path()).await;
         });
     }
-    let dir = tempfile::tempdir().expect("a directory");
-    let error = restore_unbumped(folder.path(), At::Revision(7), &small(dir.path()));
+    let error = restore_anew(folder.path(), At::Revision(7));
     let error = error.expect_err("the first future's, and none of the second").to_string();
     assert!(error.contains("specify a time instead"), "{error}");
 }
 
 /// All keys that begin with `own/`, with value and lease.
 async fn own(running: &Running) -> Vec<(String, String, i64)> {
-    let mut kv = KvClient::new(Connection::new(running.client).await);
-    let found = kv.range(range("own/", "own0")).await.expect("read").into_inner().kvs;
+    let found = running.connect().await.read("own/", "own0").await.kvs;
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("text");
     found.into_iter().map(|pair| (text(&pair.key), text(&pair.value), pair.lease)).collect()
 }
@@ -369,14 +350,8 @@ async fn plan(
 ) -> Result<Plan, BackupError> {
     let (backups, mut options) = (Catalogue::open_read_only(folder)?, Options::default());
     options.deletes_new = deletes_new;
-    Plan::read(
-        client,
-        &Source::backups(&backups),
-        &Selection::default().prefix(prefix),
-        &Point::At(at),
-        options,
-    )
-    .await
+    let selection = Selection::default().prefix(prefix);
+    Plan::read(client, &Source::backups(&backups), &selection, &Point::At(at), options).await
 }
 
 async fn apply(plan: Result<Plan, BackupError>) -> Outcome {
@@ -398,10 +373,7 @@ fn keys_go_back_into_a_store_that_serves_but_not_over_somebody_elses_change() {
         for key in ["other", "own/changed", "own/contested", "own/new"] {
             put_leased(&address, key, "new", 7).await;
         }
-        KvClient::new(Connection::new(address).await)
-            .delete_range(deletion("own/gone", ""))
-            .await
-            .expect("deleted");
+        running.connect().await.delete("own/gone", "").await;
         let before = own(running).await;
         let client = connect(running.client).await;
 
@@ -433,11 +405,6 @@ fn keys_go_back_into_a_store_that_serves_but_not_over_somebody_elses_change() {
     });
 }
 
-async fn revoke(address: std::net::SocketAddr, id: i64) {
-    let mut leases = LeaseClient::new(Connection::new(address).await);
-    leases.lease_revoke(pb::LeaseRevokeRequest { id }).await.expect("revoked");
-}
-
 #[test]
 fn keys_whose_lease_is_gone_are_skipped_and_listed() {
     for (expired_keys, created, want) in [
@@ -457,7 +424,7 @@ fn keys_whose_lease_is_gone_are_skipped_and_listed() {
             put_leased(&address, "own/early", "x".repeat(1 << 20), 9).await;
             backup(running, folder.path()).await;
             client.kv().delete_range(deletion("own/", "own0")).await.expect("deleted");
-            revoke(address, 8).await;
+            running.connect().await.revoke(8).await;
             put_leased(&address, "own/taken", "new", 7).await;
 
             let mut plan = plan(&client, folder.path(), b"own/", At::Newest, false).await.expect("planned");
@@ -467,10 +434,8 @@ fn keys_whose_lease_is_gone_are_skipped_and_listed() {
             // Lease 9 ends after it was looked up, between the writes of its two keys.
             let mut each = |change: &Change| {
                 if change.key() == "own/early" {
-                    let other = std::thread::spawn(move || {
-                        block_on(revoke(address, 9));
-                    });
-                    other.join().expect("revoked");
+                    let revoke = move || block_on(async { Connection::new(address).await.revoke(9).await });
+                    std::thread::spawn(revoke).join().expect("revoked");
                 }
             };
             let outcome =
@@ -497,8 +462,7 @@ fn an_undo_leaves_keys_that_were_deleted_long_before() {
         for (key, minutes_ago) in [("own/a", 60), ("own/b", 6), ("own/c", 4), ("own/d", 0)] {
             BEHIND_MS.store(minutes_ago * 60_000, Ordering::Relaxed);
             put(&running.client, key, "v").await;
-            let delete = pb::DeleteRangeRequest { key: key.into(), ..Default::default() };
-            client.kv().delete_range(delete).await.expect("deleted");
+            client.kv().delete_range(deletion(key, "")).await.expect("deleted");
         }
         backup(running, folder.path()).await;
         let backups = Catalogue::open_read_only(folder.path()).expect("opened");
@@ -538,28 +502,33 @@ fn a_catalogue_entry_with_a_path_in_it_is_not_used() {
     let names = engine::disk::Disk::list(&disk).expect("listed");
     let name = names.iter().find(|name| name.ends_with(".backup")).expect("one entry");
     raft::sealed_json::store(&disk, name, &entry).expect("written");
-    let dir = tempfile::tempdir().expect("a directory");
-    let error = restore_unbumped(&folder, At::Newest, &small(dir.path())).expect_err("rejected").to_string();
+    let error = restore_anew(&folder, At::Newest).expect_err("rejected").to_string();
     assert!(error.contains(name) && error.contains("invalid file name \"../outside\""), "{error}");
+}
+
+/// The catalogue entry of the last backup in `folder`.
+fn newest_entry(folder: &Path) -> std::path::PathBuf {
+    paths(folder)
+        .into_iter()
+        .filter(|path| path.extension().is_some_and(|end| end == "backup"))
+        .max()
+        .expect("one")
 }
 
 /// Files in `folder` that may belong to several backups.
 fn shared(folder: &Path) -> Vec<std::path::PathBuf> {
-    let files = std::fs::read_dir(folder).expect("there").map(|entry| entry.expect("read").path());
     let is_shared = |path: &std::path::PathBuf| {
         let name = path.file_name().expect("a name").to_string_lossy().into_owned();
         name.ends_with(".seg") && !name.contains('T')
     };
-    files.filter(is_shared).collect()
+    paths(folder).into_iter().filter(is_shared).collect()
 }
 
 #[test]
 fn what_was_lost_in_the_folder_is_copied_anew() {
     let folder = tempfile::tempdir().expect("a directory");
     served(async |running| {
-        grant(running).await;
-        write(running, 300).await;
-        backup(running, folder.path()).await;
+        backup_of_writes(running, 300, folder.path()).await;
         let files = shared(folder.path());
         assert!(files.len() > 1, "{files:?}");
         for (n, file) in files.iter().enumerate() {
@@ -586,9 +555,7 @@ fn what_a_backup_that_was_cut_off_cannot_pass_on_goes_with_the_next() {
         std::fs::write(folder.path().join(name), "left").expect("written");
     }
     served(async |running| {
-        grant(running).await;
-        write(running, 10).await;
-        backup(running, folder.path()).await;
+        backup_of_writes(running, 10, folder.path()).await;
     });
     assert!(left.iter().all(|name| !folder.path().join(name).exists()));
     assert!(folder.path().join("0badcafe-00000099.tab").exists(), "the member may still have it");
@@ -599,9 +566,7 @@ fn what_a_backup_that_was_cut_off_cannot_pass_on_goes_with_the_next() {
 fn a_backup_by_a_clock_that_was_ahead_is_not_the_newest_for_ever() {
     let folder = tempfile::tempdir().expect("a directory");
     served(async |running| {
-        grant(running).await;
-        write(running, 10).await;
-        backup(running, folder.path()).await;
+        backup_of_writes(running, 10, folder.path()).await;
         let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
         // Date a backup in the year 2100.
         let mut early = serde_json::to_value(&catalogue.backups()[0]).expect("plain data");
@@ -610,10 +575,7 @@ fn a_backup_by_a_clock_that_was_ahead_is_not_the_newest_for_ever() {
         raft::sealed_json::store(&disk, "x", &early).expect("written");
         catalogue.prune(1, None).expect("nothing to remove");
         drop(catalogue);
-        let mut files =
-            std::fs::read_dir(folder.path()).expect("there").map(|entry| entry.expect("read").path());
-        let old = files.find(|path| path.extension().is_some_and(|end| end == "backup")).expect("one");
-        std::fs::remove_file(old).expect("removed");
+        std::fs::remove_file(newest_entry(folder.path())).expect("removed");
         let file = engine::disk::Disk::open(&disk, "x").expect("there");
         let mut text = vec![0; file.len().expect("known") as usize];
         file.read_at(0, &mut text).expect("read");
@@ -649,17 +611,11 @@ fn large_values_go_back_too() {
 #[test]
 fn one_backup_that_cannot_be_read_does_not_keep_anybody_from_the_others() {
     let folder = tempfile::tempdir().expect("a directory");
-    let newest = |folder: &Path| {
-        let files = std::fs::read_dir(folder).expect("there").map(|entry| entry.expect("read").path());
-        files.filter(|path| path.extension().is_some_and(|end| end == "backup")).max().expect("one")
-    };
     served(async |running| {
-        grant(running).await;
+        backup_of_writes(running, 10, folder.path()).await;
         write(running, 10).await;
         backup(running, folder.path()).await;
-        write(running, 10).await;
-        backup(running, folder.path()).await;
-        std::fs::write(newest(folder.path()), "").expect("written");
+        std::fs::write(newest_entry(folder.path()), "").expect("written");
         let dir = tempfile::tempdir().expect("a directory");
         let error =
             restore_unbumped(folder.path(), At::Newest, &small(dir.path())).expect_err("is it the newest?");
@@ -670,19 +626,11 @@ fn one_backup_that_cannot_be_read_does_not_keep_anybody_from_the_others() {
             how.allows_stale = allows_stale;
             let (options, mut catalogue) =
                 (ClientOptions::default(), Catalogue::open(folder.path()).expect("opened"));
-            let saved = soon(server_tools::backup::save_cluster(
-                &client,
-                &options,
-                &mut catalogue,
-                &how,
-                &mut |_| (),
-            ))
-            .await;
+            let saved = soon(save_cluster(&client, &options, &mut catalogue, &how, &mut |_| ())).await;
             assert_eq!(saved.is_ok(), allows_stale, "the corrupt one may have newer data");
         }
         backup(running, folder.path()).await;
-        let dir = tempfile::tempdir().expect("a directory");
-        restore_unbumped(folder.path(), At::Newest, &small(dir.path())).expect("a newer one is whole");
+        restore_anew(folder.path(), At::Newest).expect("a newer one is whole");
     });
 }
 
@@ -690,9 +638,7 @@ fn one_backup_that_cannot_be_read_does_not_keep_anybody_from_the_others() {
 fn a_new_directory_may_be_the_root_of_a_file_system() {
     let folder = tempfile::tempdir().expect("a directory");
     served(async |running| {
-        grant(running).await;
-        write(running, 10).await;
-        backup(running, folder.path()).await;
+        backup_of_writes(running, 10, folder.path()).await;
     });
     let dir = tempfile::tempdir().expect("a directory");
     std::fs::create_dir(dir.path().join("lost+found")).expect("made");
@@ -728,10 +674,12 @@ fn a_clock_that_was_ahead_never_selects_the_wrong_revision() {
 }
 
 /// Restores `at` with its history.
-fn restore_unbumped(
-    folder: &Path,
-    at: At,
-    settings: &Settings,
-) -> Result<server_tools::backup::Restored, server_tools::backup::BackupError> {
+fn restore_unbumped(folder: &Path, at: At, settings: &Settings) -> Result<Restored, BackupError> {
     restore(&Catalogue::open_read_only(folder)?, at, raft::Bump::By(0), settings, &mut |_| ())
+}
+
+/// As [`restore_unbumped`], into a new directory.
+fn restore_anew(folder: &Path, at: At) -> Result<(Restored, tempfile::TempDir), BackupError> {
+    let dir = tempfile::tempdir().expect("a directory");
+    Ok((restore_unbumped(folder, at, &small(dir.path()))?, dir))
 }

@@ -45,6 +45,11 @@ impl Backups for Mock {
     }
 }
 
+/// A listed file with the length of [`DATA`].
+fn file(name: &str, content: &str) -> pb::CheckpointFile {
+    pb::CheckpointFile { name: name.to_owned(), bytes: DATA.len() as u64, content: content.to_owned() }
+}
+
 /// The error of a backup into `directory` from an endpoint that lists `file`.
 async fn rejected(directory: &Path, file: pb::CheckpointFile) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -80,11 +85,7 @@ async fn an_endpoint_cannot_choose_which_file_is_written() {
         ("CURRENT", OLDER),
         ("a.backup", ""),
     ] {
-        let file = pb::CheckpointFile {
-            name: name.to_owned(),
-            bytes: DATA.len() as u64,
-            content: content.to_owned(),
-        };
+        let file = file(name, content);
         let error = rejected(&directory, file).await;
         assert!(error.contains("invalid file name"), "{name} as {content}: {error}");
         for path in &precious {
@@ -99,7 +100,7 @@ async fn an_endpoint_cannot_choose_which_file_is_written() {
 async fn a_file_must_have_its_listed_length() {
     let directory = tempfile::tempdir().expect("a directory");
     for bytes in [3, 300] {
-        let file = pb::CheckpointFile { name: "CURRENT".to_owned(), bytes, content: String::new() };
+        let file = pb::CheckpointFile { bytes, ..file("CURRENT", "") };
         let error = rejected(directory.path(), file).await;
         assert!(error.contains(&format!("is not {bytes} bytes long")), "{error}");
     }
@@ -117,11 +118,7 @@ async fn a_file_of_an_older_backup_is_not_replaced_by_other_content() {
     let disk = engine::disk::DirDisk::open(directory.path()).expect("opened");
     raft::sealed_json::store(&disk, "19700101T000000.000Z.backup", &entry).expect("written");
     drop(disk);
-    let file = pb::CheckpointFile {
-        name: "00000012.tab".to_owned(),
-        bytes: DATA.len() as u64,
-        content: TABLE.to_owned(),
-    };
+    let file = file("00000012.tab", TABLE);
     let error = rejected(directory.path(), file).await;
     assert!(error.contains("CURRENT"), "it is copied, and then found to be no store: {error}");
     assert_eq!(std::fs::read_to_string(directory.path().join(TABLE)).expect("kept"), "precious");

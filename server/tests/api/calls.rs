@@ -14,11 +14,10 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::{Code, Request, Streaming};
 
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
-use crate::common::kv::{put_request, range, watch_of, watch_request};
-use crate::common::{Connection, Running, page, served, soon};
+use crate::common::kv::{put, put_request, range, watch_of, watch_request};
+use crate::common::scrape::metric;
+use crate::common::{Connection, served, soon, until};
 
 /// A watch stream, which stays open until its request sender is dropped.
 struct Watching {
@@ -42,19 +41,12 @@ impl Watching {
     }
 }
 
-/// The current value of the metric `name`.
-async fn metric(running: &Running, name: &str) -> f64 {
-    let text = page(running.metrics, "GET", "/metrics").await.text;
-    let line = text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_else(|| panic!("no {name}"));
-    line.trim().parse().expect("a number")
-}
-
 #[test]
 fn calls_may_be_compressed_both_ways() {
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut kv = KvClient::new(connection.clone()).send_compressed(Gzip).accept_compressed(Gzip);
-        let mut watches = WatchClient::new(connection.clone()).send_compressed(Gzip).accept_compressed(Gzip);
+        let connection = running.connect().await;
+        let mut kv = connection.kv().send_compressed(Gzip).accept_compressed(Gzip);
+        let mut watches = connection.watch().send_compressed(Gzip).accept_compressed(Gzip);
         let mut watching = watch(&mut watches, "a").await;
         for n in 0..40 {
             kv.put(put_request(format!("k{n:02}"), "v".repeat(10_000))).await.expect("put");
@@ -66,12 +58,12 @@ fn calls_may_be_compressed_both_ways() {
         let large = kv.range(range("k", "l")).await.expect("range").into_inner();
         assert_eq!(large.kvs.len(), 40, "what comes in pieces comes as it is");
         kv.txn(TxnRequest::default()).await.expect("txn");
-        let mut leases = LeaseClient::new(connection.clone()).send_compressed(Gzip).accept_compressed(Gzip);
+        let mut leases = connection.lease().send_compressed(Gzip).accept_compressed(Gzip);
         let once = tokio_stream::once(LeaseKeepAliveRequest { id: 7 });
         let mut kept = leases.lease_keep_alive(once).await.expect("begun").into_inner();
         assert_eq!(kept.message().await.expect("answered").expect("answered").ttl, 0);
 
-        let mut plain = KvClient::new(connection).accept_compressed(Gzip);
+        let mut plain = connection.kv().accept_compressed(Gzip);
         let answer = plain.put(put_request("a", "v")).await.expect("put");
         assert!(answer.metadata().get("grpc-encoding").is_none(), "nobody compressed the request");
         let bomb = kv.put(put_request("a", "v".repeat(200 << 20))).await.expect_err("200 MiB in 200 kB");
@@ -83,8 +75,8 @@ fn calls_may_be_compressed_both_ways() {
 #[test]
 fn calls_end_at_the_clients_deadline() {
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut kv = KvClient::new(connection.clone());
+        let connection = running.connect().await;
+        let mut kv = connection.kv();
         // The timeout is set as metadata, since a client's own clock would end the call first.
         for (timeout, want, why) in [
             ("1n", Some(Code::DeadlineExceeded), "over before it began"),
@@ -96,25 +88,29 @@ fn calls_end_at_the_clients_deadline() {
             request.metadata_mut().insert("grpc-timeout", timeout.parse().expect("text"));
             assert_eq!(kv.range(request).await.err().map(|status| status.code()), want, "{timeout}: {why}");
         }
-        let mut watches = WatchClient::new(connection.clone());
+        let mut watches = connection.watch();
         let (requests, queue) = mpsc::unbounded_channel();
         requests.send(watch_request(watch_of("a", ""))).expect("the queue is open");
         let mut request = Request::new(UnboundedReceiverStream::new(queue));
         request.metadata_mut().insert("grpc-timeout", "500m".parse().expect("text"));
         let mut answers = watches.watch(request).await.expect("begun").into_inner();
         assert!(soon(answers.message()).await.expect("created").expect("created").created);
-        assert_eq!(metric(running, "etcd_debugging_mvcc_watcher_total").await, 1.0);
+        assert_eq!(metric(running.metrics, "etcd_debugging_mvcc_watcher_total").await, 1.0);
         let ended = soon(answers.message()).await.expect_err("half a second is over");
         assert_eq!((ended.code(), ended.message()), (Code::DeadlineExceeded, "context deadline exceeded"));
-        assert_eq!(metric(running, "etcd_debugging_mvcc_watcher_total").await, 0.0, "nothing is left of it");
+        assert_eq!(
+            metric(running.metrics, "etcd_debugging_mvcc_watcher_total").await,
+            0.0,
+            "nothing is left of it"
+        );
     });
 }
 
 #[test]
 fn metadata_may_be_long() {
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut kv = KvClient::new(connection.clone());
+        let connection = running.connect().await;
+        let mut kv = connection.kv();
         for (fields, len) in [(1, 4 << 10), (1, 64 << 10), (1, 256 << 10), (300, 20)] {
             let mut request = Request::new(put_request("a", "v"));
             for n in 0..fields {
@@ -133,9 +129,9 @@ async fn burst(connection: &Connection) {
         let connection = connection.clone();
         calls.spawn(async move {
             if n % 5 == 4 {
-                drop(KvClient::new(connection).range(range("a", "z")).await);
+                drop(connection.kv().range(range("a", "z")).await);
             } else {
-                watch(&mut WatchClient::new(connection), "a").await;
+                watch(&mut connection.watch(), "a").await;
                 std::future::pending::<()>().await;
             }
         });
@@ -148,9 +144,9 @@ async fn burst(connection: &Connection) {
 #[test]
 fn a_watch_outlives_bursts_of_others_on_its_connection() {
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut watching = watch(&mut WatchClient::new(connection.clone()), "a").await;
-        let mut other = KvClient::new(Connection::new(running.client).await);
+        let connection = running.connect().await;
+        let mut watching = watch(&mut connection.watch(), "a").await;
+        let mut other = running.connect().await.kv();
         for n in 0..30 {
             burst(&connection).await;
             soon(other.put(put_request(format!("k{n}"), "v"))).await.expect("put");
@@ -158,8 +154,7 @@ fn a_watch_outlives_bursts_of_others_on_its_connection() {
             assert_eq!(told.events[0].kv.as_ref().expect("a pair").key, format!("k{n}"));
         }
         // The cancelled streams leave no watchers behind.
-        crate::common::until(async || metric(running, "etcd_debugging_mvcc_watcher_total").await == 1.0)
-            .await;
+        until(async || metric(running.metrics, "etcd_debugging_mvcc_watcher_total").await == 1.0).await;
     });
 }
 
@@ -202,7 +197,7 @@ fn ranges_that_are_reset_before_they_start_are_not_executed() {
         };
         soon(async { tokio::join!(to.write_all(&sent), read) }).await.0.expect("sent");
         let name = r#"grpc_server_started_total{grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"}"#;
-        let started = metric(running, name).await;
+        let started = metric(running.metrics, name).await;
         // A request starts if a read ends between it and its reset.
         assert!(started < f64::from(RANGES / 10), "{started}");
     });
@@ -231,7 +226,7 @@ fn endless_resets_harm_nobody_else() {
             .build()
             .expect("a runtime");
         let attack = attackers.spawn(attack(running.client));
-        let mut kv = KvClient::new(Connection::new(running.client).await);
+        let mut kv = running.connect().await.kv();
         let mut slowest = Duration::ZERO;
         let mut puts = 0;
         while !attack.is_finished() {
@@ -258,7 +253,7 @@ fn an_interrupted_range_completes_its_message_before_the_status() {
     const KEYS: usize = 1500;
     const TIMEOUT: Duration = Duration::from_secs(2);
     served(async |running| {
-        let mut kv = KvClient::new(Connection::new(running.client).await);
+        let mut kv = running.connect().await.kv();
         let puts = (0..KEYS).map(|n| {
             let mut kv = kv.clone();
             async move { kv.put(put_request(format!("k{n}"), "v".repeat(8000))).await }
@@ -275,12 +270,11 @@ fn an_interrupted_range_completes_its_message_before_the_status() {
             let request =
                 request.body(tonic::body::Body::new(Full::new(Bytes::from(framed)))).expect("a request");
             // Flow control stalls the response until its body is read.
-            let response = Connection::new(running.client).await.oneshot(request).await.expect("a response");
+            let response = running.connect().await.oneshot(request).await.expect("a response");
             if code == Code::DeadlineExceeded {
                 tokio::time::sleep(TIMEOUT).await;
             } else {
-                let header = kv.put(put_request("a", "v")).await.expect("written").into_inner().header;
-                let revision = header.expect("a header").revision;
+                let revision = put(&kv, "a", "v").await;
                 kv.compact(CompactionRequest { revision, physical: true }).await.expect("compacted");
             }
             let body = soon(response.into_body().collect()).await.expect("a body");

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -10,9 +11,8 @@ use server_base::client::{Client, ClientOptions};
 use server_base::protocol::pb::authpb::{Permission, permission::Type};
 use server_base::protocol::pb::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest,
-    AuthStatusRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest, CompactionRequest,
-    HashKvRequest, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
-    MoveLeaderRequest, PutRequest, RangeRequest, RequestOp, StatusRequest, StatusResponse, TxnRequest,
+    AuthStatusRequest, AuthUserGrantRoleRequest, CompactionRequest, MemberAddRequest, MemberListRequest,
+    MemberPromoteRequest, MemberRemoveRequest, MoveLeaderRequest, PutRequest, RangeRequest, StatusResponse,
     request_op,
 };
 use server_base::settings::Settings;
@@ -20,17 +20,12 @@ use server_member::serve::Server;
 use server_tools::backup::{At, Catalogue, SaveOptions, restore, save, save_cluster};
 use tonic::Code;
 
-use crate::common::auth::with_token;
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::clients::etcdserverpb::watch_client::WatchClient;
+use crate::common::auth::{add_user, authenticate, with_token};
 use crate::common::hosts::Hosts;
-use crate::common::kv::{put, watch_of, watch_request};
+use crate::common::kv::{op, put, put_op, put_request, range, txn_of, watch_of, watch_request};
 use crate::common::program::port;
 use crate::common::scrape::{QUERIES, QUERIES_OF_SEVERAL, Scrape, selectors, traffic};
-use crate::common::{Connection, page, runtime, soon, until};
+use crate::common::{Connection, end, page, runtime, soon, until};
 
 /// Starts members together: none of them is ready alone.
 fn start(settings: Vec<Settings>) -> Vec<Server> {
@@ -41,9 +36,25 @@ fn start(settings: Vec<Settings>) -> Vec<Server> {
     })
 }
 
+/// Starts a new cluster of three members.
+fn found(hosts: &Hosts) -> Vec<Server> {
+    start((0..3).map(|n| hosts.settings(n, 3, "")).collect())
+}
+
+/// Stops all members at once, and panics unless they stop cleanly.
+fn end_together(servers: Vec<Server>) {
+    servers.iter().for_each(Server::stop);
+    servers.into_iter().for_each(|server| server.wait().expect("it ends well"));
+}
+
+/// Restores the newest backup in `folder` with the default bump.
+fn restore_newest(folder: &Path, settings: &Settings) {
+    let catalogue = Catalogue::open_read_only(folder).expect("a folder");
+    restore(&catalogue, At::Newest, raft::Bump::AtStart(None), settings, &mut |_| ()).expect("restored");
+}
+
 async fn status(address: SocketAddr) -> StatusResponse {
-    let connection = Connection::new(address).await;
-    soon(MaintenanceClient::new(connection).status(StatusRequest {})).await.expect("a status").into_inner()
+    Connection::new(address).await.status().await
 }
 
 async fn put_and_get(hosts: &Hosts, up: &[usize], value: &str) {
@@ -52,9 +63,7 @@ async fn put_and_get(hosts: &Hosts, up: &[usize], value: &str) {
         let value = format!("{value} by {writer}");
         soon(put(&connection, "k", &value)).await;
         for &reader in up {
-            let connection = hosts.connect(reader).await;
-            let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
-            let got = soon(KvClient::new(connection).range(get)).await.expect("get").into_inner();
+            let got = hosts.connect(reader).await.read("k", "").await;
             assert_eq!(got.kvs[0].value, value.as_bytes(), "at {reader}");
         }
     }
@@ -63,8 +72,7 @@ async fn put_and_get(hosts: &Hosts, up: &[usize], value: &str) {
 #[test]
 fn three_members_serve_and_go_on_without_one() {
     let hosts = Hosts::with_topology("");
-    let mut servers: Vec<Option<Server>> =
-        start((0..3).map(|n| hosts.settings(n, 3, "")).collect()).into_iter().map(Some).collect();
+    let mut servers: Vec<Option<Server>> = found(&hosts).into_iter().map(Some).collect();
     let runtime = runtime();
     let leader = runtime.block_on(async {
         put_and_get(&hosts, &[0, 1, 2], "first").await;
@@ -72,13 +80,7 @@ fn three_members_serve_and_go_on_without_one() {
             let (is_written, outcome) = crate::nested::over_grpc(hosts.address(n), 127).await;
             assert!(is_written && outcome.is_ok(), "followers forward a deep transaction: {outcome:?}");
         }
-        let connection = hosts.connect(1).await;
-        let mut client = ClusterClient::new(connection);
-        let list = client.member_list(MemberListRequest { linearizable: true });
-        let members = soon(list).await.expect("listed").into_inner().members;
-        let mut names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
-        names.sort_unstable();
-        assert_eq!(names, ["m0", "m1", "m2"]);
+        assert_eq!(hosts.connect(1).await.member_names().await, ["m0", "m1", "m2"]);
 
         let leader = status(hosts.address(0)).await.leader;
         let mut ids = Vec::new();
@@ -89,15 +91,13 @@ fn three_members_serve_and_go_on_without_one() {
         let next = (at + 1) % 3;
         let connection = hosts.connect(at).await;
         let request = MoveLeaderRequest { target_id: ids[next] };
-        soon(MaintenanceClient::new(connection).move_leader(request)).await.expect("moved");
+        soon(connection.maintenance().move_leader(request)).await.expect("moved");
         assert_eq!(status(hosts.address(next)).await.leader, ids[next]);
         next
     });
 
     // The leader transfers leadership and stops. The others keep serving.
-    let gone = servers[leader].take().expect("it runs");
-    gone.stop();
-    gone.wait().expect("it ends well");
+    end(servers[leader].take().expect("it runs"));
     let up: Vec<usize> = (0..3).filter(|n| *n != leader).collect();
     runtime.block_on(put_and_get(&hosts, &up, "second"));
 
@@ -119,10 +119,7 @@ fn three_members_serve_and_go_on_without_one() {
     std::fs::rename(&kept, &data).expect("moved back");
     servers[leader] = start(vec![hosts.settings(leader, 3, "")]).pop();
     runtime.block_on(put_and_get(&hosts, &[0, 1, 2], "third"));
-    for server in servers.into_iter().flatten() {
-        server.stop();
-        server.wait().expect("it ends well");
-    }
+    servers.into_iter().flatten().for_each(end);
 }
 
 #[test]
@@ -137,7 +134,7 @@ fn every_panel_has_its_series() {
         put_and_get(&hosts, &[0, 1, 2], "anything").await;
         let mut scrapes = Vec::new();
         for n in 0..3 {
-            scrapes.push(Scrape::new(&page(address(n), "GET", "/metrics").await.text));
+            scrapes.push(Scrape::of(address(n)).await);
         }
         // Some series exist only on the member that served the request, so one member's scrape is enough.
         for (place, query) in QUERIES {
@@ -163,10 +160,7 @@ fn every_panel_has_its_series() {
             assert!(bytes(scrape, "sent") > 0.0 && bytes(scrape, "received") > 0.0);
         }
     });
-    for server in servers {
-        server.stop();
-        server.wait().expect("it ends well");
-    }
+    servers.into_iter().for_each(end);
 }
 
 #[test]
@@ -179,16 +173,10 @@ fn a_new_cluster_is_made_of_one_member_that_has_data() {
         let servers = start(started.iter().copied().map(settings).collect());
         let names = runtime.block_on(async {
             put_and_get(&hosts, &started, "here").await;
-            let mut client = ClusterClient::new(hosts.connect(1).await);
-            let list = client.member_list(MemberListRequest { linearizable: true });
-            let members = soon(list).await.expect("listed").into_inner().members;
-            let mut names: Vec<_> = members.into_iter().map(|member| member.name).collect();
-            names.sort_unstable();
-            names
+            hosts.connect(1).await.member_names().await
         });
         assert_eq!(names, up);
-        servers.iter().for_each(Server::stop);
-        servers.into_iter().for_each(|server| server.wait().expect("it ends well"));
+        end_together(servers);
     }
 }
 
@@ -201,7 +189,7 @@ fn members_come_and_go_by_etcds_commands() {
     };
     let mut servers = start(vec![settings(1, 0, "new")]);
     let runtime = runtime();
-    let cluster = async |n: usize| ClusterClient::new(hosts.connect(n).await);
+    let cluster = async |n: usize| hosts.connect(n).await.cluster();
     let add = |n: usize, is_learner| MemberAddRequest { peer_ur_ls: vec![hosts.peer_url(n)], is_learner };
     let refused = Server::start(settings(2, 1, "existing")).expect_err("nobody knows it");
     assert!(refused.to_string().contains("member count is unequal"), "{refused}");
@@ -237,15 +225,15 @@ fn members_come_and_go_by_etcds_commands() {
     runtime.block_on(async {
         let connect = async || hosts.connect(2).await;
         assert!(status(hosts.address(2)).await.is_learner);
-        let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
+        let get = range("k", "");
         let here = RangeRequest { serializable: true, ..get.clone() };
-        let got = soon(KvClient::new(connect().await).range(here)).await.expect("what it has").into_inner();
+        let got = soon(connect().await.kv().range(here)).await.expect("what it has").into_inner();
         assert_eq!(got.count, 1);
         let put = PutRequest { key: "k".into(), ..PutRequest::default() };
         let list = MemberListRequest { linearizable: false };
         for refused in [
-            soon(KvClient::new(connect().await).range(get)).await.err(),
-            soon(KvClient::new(connect().await).put(put)).await.err(),
+            soon(connect().await.kv().range(get)).await.err(),
+            soon(connect().await.kv().put(put)).await.err(),
             soon(cluster(2).await.member_list(list)).await.err(),
         ] {
             let refused = refused.expect("a learner refuses it");
@@ -276,10 +264,7 @@ fn members_come_and_go_by_etcds_commands() {
     servers.remove(0).wait().expect("it ends well, by itself");
     runtime.block_on(put_and_get(&hosts, &[1, 2], "two again"));
     drop(runtime);
-    for server in servers {
-        server.stop();
-        server.wait().expect("it ends well");
-    }
+    servers.into_iter().for_each(end);
 }
 
 fn with_leader<T>(message: T) -> tonic::Request<T> {
@@ -291,7 +276,7 @@ fn with_leader<T>(message: T) -> tonic::Request<T> {
 #[test]
 fn members_agree_on_what_was_refused_and_one_that_is_left_says_so() {
     let hosts = Hosts::with_topology("");
-    let mut servers = start((0..3).map(|n| hosts.settings(n, 3, "")).collect());
+    let mut servers = found(&hosts);
     let runtime = runtime();
     let connect = async |n: usize| hosts.connect(n).await;
 
@@ -299,32 +284,21 @@ fn members_agree_on_what_was_refused_and_one_that_is_left_says_so() {
     runtime.block_on(async {
         put_and_get(&hosts, &[0, 1, 2], "first").await;
         let newest = status(hosts.address(0)).await.header.expect("a header").revision;
-        soon(
-            KvClient::new(connect(0).await)
-                .compact(CompactionRequest { revision: newest - 1, physical: false }),
-        )
-        .await
-        .expect("compacted");
+        let compact = CompactionRequest { revision: newest - 1, physical: false };
+        soon(connect(0).await.kv().compact(compact)).await.expect("compacted");
         for n in 0..3 {
             for (revision, code) in [(newest + 10, Code::OutOfRange), (1, Code::OutOfRange)] {
-                let put = PutRequest { key: "refused".into(), ..PutRequest::default() };
-                let range = RangeRequest { key: "k".into(), revision, ..RangeRequest::default() };
-                let ops = [request_op::Request::RequestPut(put), request_op::Request::RequestRange(range)];
-                let success = ops.map(|op| RequestOp { request: Some(op) }).into();
-                let txn = TxnRequest { success, ..TxnRequest::default() };
-                let refused =
-                    soon(KvClient::new(connect(n).await).txn(txn)).await.expect_err("a bad revision");
+                let read = request_op::Request::RequestRange(RangeRequest { revision, ..range("k", "") });
+                let txn = txn_of([put_op("refused", ""), op(read)]);
+                let refused = soon(connect(n).await.kv().txn(txn)).await.expect_err("a bad revision");
                 assert_eq!(refused.code(), code, "{refused}");
             }
         }
         let mut hashes = Vec::new();
         for n in 0..3 {
-            let get = RangeRequest { key: "refused".into(), ..RangeRequest::default() };
-            let got = soon(KvClient::new(connect(n).await).range(get)).await.expect("get").into_inner();
+            let got = connect(n).await.read("refused", "").await;
             assert_eq!((got.count, got.header.expect("a header").revision), (0, newest), "at {n}");
-            let hash = MaintenanceClient::new(connect(n).await);
-            let hash = soon({ hash }.hash_kv(HashKvRequest { revision: newest })).await.expect("a hash");
-            hashes.push(hash.into_inner().hash);
+            hashes.push(connect(n).await.hash(newest).await.hash);
         }
         assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
     });
@@ -333,33 +307,26 @@ fn members_agree_on_what_was_refused_and_one_that_is_left_says_so() {
     let mut watching = runtime.block_on(async {
         let requests = futures_util::stream::iter([watch_request(watch_of("k", ""))])
             .chain(futures_util::stream::pending());
-        let mut watching = soon(WatchClient::new(connect(2).await).watch(with_leader(requests)))
-            .await
-            .expect("watched")
-            .into_inner();
+        let mut watching =
+            soon(connect(2).await.watch().watch(with_leader(requests))).await.expect("watched").into_inner();
         assert!(soon(watching.message()).await.expect("an answer").expect("one").created);
         watching
     });
-    for gone in servers.drain(..2) {
-        gone.stop();
-        gone.wait().expect("it ends well");
-    }
+    servers.drain(..2).for_each(end);
     runtime.block_on(async {
         let began = tokio::time::Instant::now();
         let ended = soon(watching.message()).await.expect_err("nobody leads");
         assert_eq!((ended.code(), ended.message()), (Code::Unavailable, "etcdserver: no leader"));
         assert!(began.elapsed() < Duration::from_secs(6), "it was told after {:?}", began.elapsed());
-        let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
-        let refused = soon(KvClient::new(connect(2).await).range(with_leader(get.clone()))).await;
+        let get = range("k", "");
+        let refused = soon(connect(2).await.kv().range(with_leader(get.clone()))).await;
         assert_eq!(refused.expect_err("nobody leads").message(), "etcdserver: no leader");
         let here = RangeRequest { serializable: true, ..get };
-        soon(KvClient::new(connect(2).await).range(here)).await.expect("what this member has");
+        soon(connect(2).await.kv().range(here)).await.expect("what this member has");
     });
     // Close the connections, or the graceful shutdown would wait for them.
     drop(runtime);
-    let last = servers.pop().expect("one is left");
-    last.stop();
-    last.wait().expect("it ends well");
+    end(servers.pop().expect("one is left"));
 }
 
 #[test]
@@ -373,11 +340,10 @@ fn users_are_the_same_at_every_member() {
     runtime.block_on(async {
         let mut members = Vec::new();
         for n in 0..3 {
-            members.push(AuthClient::new(connect(n).await));
+            members.push(connect(n).await.auth());
         }
         for (n, name) in ["root", "bob"].into_iter().enumerate() {
-            let add = AuthUserAddRequest { name: name.into(), password: "x".into(), ..Default::default() };
-            soon(members[n].user_add(add)).await.expect("added");
+            add_user(&connect(n).await, name, Some("x")).await;
             soon(members[n].role_add(AuthRoleAddRequest { name: name.into() })).await.expect("added");
             let grant = AuthUserGrantRoleRequest { user: name.into(), role: name.into() };
             soon(members[n + 1].user_grant_role(grant)).await.expect("granted");
@@ -385,20 +351,16 @@ fn users_are_the_same_at_every_member() {
         soon(members[2].auth_enable(AuthEnableRequest {})).await.expect("enabled");
         let mut tokens = Vec::new();
         for (n, name) in ["root", "bob"].into_iter().enumerate() {
-            let log_in = AuthenticateRequest { name: name.into(), password: "x".into() };
-            tokens.push(soon(members[n].authenticate(log_in)).await.expect("logged in").into_inner().token);
+            tokens.push(authenticate(&connect(n).await, name, "x").await.expect("logged in"));
         }
         let refusal = async |n: usize, token: Option<&str>, writes: bool| {
             // As in etcd, a member ignores tokens until it has applied AuthEnable, so let it catch up.
-            soon(AuthClient::new(connect(n).await).auth_status(AuthStatusRequest {})).await.expect("told");
-            let mut kv = KvClient::new(connect(n).await);
-            let key = bytes::Bytes::from("k");
+            soon(connect(n).await.auth().auth_status(AuthStatusRequest {})).await.expect("told");
+            let mut kv = connect(n).await.kv();
             let refused = if writes {
-                let put = PutRequest { key, ..PutRequest::default() };
-                soon(kv.put(with_token(token, put))).await.err()
+                soon(kv.put(with_token(token, put_request("k", "")))).await.err()
             } else {
-                let range = RangeRequest { key, ..RangeRequest::default() };
-                soon(kv.range(with_token(token, range))).await.err()
+                soon(kv.range(with_token(token, range("k", "")))).await.err()
             };
             refused.map(|status| status.code())
         };
@@ -421,21 +383,13 @@ fn users_are_the_same_at_every_member() {
                     assert_eq!(refusal(n, bob, writes).await, None, "at once, at {n}: {writes}");
                 }
             }
-            let revoke = AuthRoleRevokePermissionRequest {
-                role: "bob".into(),
-                key: "k".into(),
-                ..AuthRoleRevokePermissionRequest::default()
-            };
+            let revoke =
+                AuthRoleRevokePermissionRequest { role: "bob".into(), key: "k".into(), ..Default::default() };
             soon(member.role_revoke_permission(with_token(root, revoke))).await.expect("revoked");
         }
     });
     drop(runtime);
-    for server in &servers {
-        server.stop();
-    }
-    for server in servers {
-        server.wait().expect("it ends well");
-    }
+    end_together(servers);
 }
 
 #[test]
@@ -448,16 +402,7 @@ fn members_found_a_cluster_only_with_the_same_data() {
     });
     let hosts = Hosts::with_topology("");
     let member = |n| hosts.settings(n, 2, "");
-    let make = |n| {
-        restore(
-            &Catalogue::open_read_only(folder.path()).unwrap(),
-            At::Newest,
-            raft::Bump::AtStart(None),
-            &member(n),
-            &mut |_| (),
-        )
-        .expect("restored")
-    };
+    let make = |n| restore_newest(folder.path(), &member(n));
     make(0);
     std::thread::scope(|scope| {
         let settings = member(0);
@@ -470,22 +415,17 @@ fn members_found_a_cluster_only_with_the_same_data() {
         assert!(error.contains("`keelson restore`"), "{error}");
         make(1);
         let second = Server::start(member(1)).expect("it starts");
-        for server in [first.join().expect("no panic").expect("it starts"), second] {
-            server.stop();
-            server.wait().expect("it ends well");
-        }
+        end(first.join().expect("no panic").expect("it starts"));
+        end(second);
     });
 }
 
 #[test]
 fn a_command_asks_a_member_that_has_a_leader() {
     let (hosts, free) = (Hosts::with_topology(""), Hosts::with_topology(""));
-    let mut servers = start((0..3).map(|n| hosts.settings(n, 3, "")).collect());
+    let mut servers = found(&hosts);
     servers.extend(start(vec![free.settings(0, 1, "")]));
-    for gone in servers.drain(1..3) {
-        gone.stop();
-        gone.wait().expect("it ends well");
-    }
+    servers.drain(1..3).for_each(end);
     let runtime = runtime();
     runtime.block_on(async {
         until(async || status(hosts.address(0)).await.leader == 0).await;
@@ -499,50 +439,33 @@ fn a_command_asks_a_member_that_has_a_leader() {
             assert_eq!(soon(Client::connect(&options)).await.expect("connected").endpoint(), want, "{why}");
         }
     });
-    servers.iter().for_each(Server::stop);
-    servers.into_iter().for_each(|server| server.wait().expect("it ends well"));
+    end_together(servers);
 }
 
 #[test]
 fn what_the_last_member_has_is_saved_without_the_others() {
     let folder = tempfile::tempdir().expect("a directory");
     let (hosts, free) = (Hosts::with_topology(""), Hosts::with_topology(""));
-    let mut servers = start((0..3).map(|n| hosts.settings(n, 3, "")).collect());
+    let mut servers = found(&hosts);
     let runtime = runtime();
     runtime.block_on(put_and_get(&hosts, &[0], "last"));
     let last = servers.remove(0);
-    for gone in servers {
-        gone.stop();
-        gone.wait().expect("it ends well");
-    }
+    servers.into_iter().for_each(end);
     runtime.block_on(async {
         until(async || status(hosts.address(0)).await.leader == 0).await;
-        let endpoints = vec![hosts.address(0).to_string()];
-        let client = Client::connect(&ClientOptions { endpoints, ..ClientOptions::default() }).await;
+        let client = crate::common::connect(hosts.address(0)).await;
         let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
-        let (client, mut how) = (client.expect("connected"), SaveOptions::default());
-        how.allows_stale = true;
+        let how = SaveOptions { allows_stale: true, ..Default::default() };
         let options = ClientOptions::default();
         soon(save_cluster(&client, &options, &mut catalogue, &how, &mut |_| ())).await.expect("saved");
     });
-    last.stop();
-    last.wait().expect("it ends well");
+    end(last);
     let alone = || free.settings(0, 1, "");
-    restore(
-        &Catalogue::open_read_only(folder.path()).unwrap(),
-        At::Newest,
-        raft::Bump::AtStart(None),
-        &alone(),
-        &mut |_| (),
-    )
-    .expect("restored");
+    restore_newest(folder.path(), &alone());
     let restored = start(vec![alone()]).remove(0);
     runtime.block_on(async {
-        let mut kv = KvClient::new(free.connect(0).await);
-        let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
-        let got = soon(kv.range(get)).await.expect("get").into_inner();
+        let got = free.connect(0).await.read("k", "").await;
         assert_eq!(got.kvs[0].value, "last by 0".as_bytes());
     });
-    restored.stop();
-    restored.wait().expect("it ends well");
+    end(restored);
 }

@@ -9,22 +9,16 @@ use server_base::protocol::pb::mvccpb::event::EventType;
 use server_base::settings::Settings;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Status};
 
-use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::clients::etcdserverpb::watch_client::WatchClient;
-use crate::common::kv::{deletion, op, put_op, put_request};
-use crate::common::{Connection, LARGEST, RawCodec, Running, page, served, served_with, settings, soon};
-
-type Kv = KvClient<Connection>;
+use crate::common::kv::{deletion, op, put, put_op, put_request, range, txn_of, watch_of, watch_request};
+use crate::common::scrape::metric;
+use crate::common::{LARGEST, Running, page, served, served_with, settings, soon};
 
 fn get(key: &'static str) -> pb::RangeRequest {
-    pb::RangeRequest { key: Bytes::from(key), ..Default::default() }
+    range(key, "")
 }
 
 /// The value of the only key in a response.
@@ -40,7 +34,7 @@ fn revision(header: Option<pb::ResponseHeader>) -> i64 {
 #[test]
 fn keys_are_written_read_and_deleted() {
     served(async |running| {
-        let mut kv = Kv::new(Connection::new(running.client).await);
+        let mut kv = running.connect().await.kv();
 
         let written = kv.put(put_request("a", "1")).await.expect("written").into_inner();
         let header = written.header.expect("a header");
@@ -68,7 +62,7 @@ fn keys_are_written_read_and_deleted() {
 #[test]
 fn a_transaction_takes_one_branch_at_one_revision() {
     served(async |running| {
-        let mut kv = Kv::new(Connection::new(running.client).await);
+        let mut kv = running.connect().await.kv();
         let absent = pb::Compare {
             key: Bytes::from("k"),
             target: compare::CompareTarget::Mod as i32,
@@ -99,20 +93,16 @@ fn a_transaction_takes_one_branch_at_one_revision() {
 #[test]
 fn refusals_have_etcds_codes_and_texts() {
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut kv = Kv::new(connection.clone());
+        let connection = running.connect().await;
+        let mut kv = connection.kv();
         for _ in 0..4 {
             kv.put(put_request("k", "v")).await.expect("written");
         }
         let compact = |revision| pb::CompactionRequest { revision, physical: true };
         kv.compact(compact(4)).await.expect("compacted");
 
-        let txn = |op| pb::TxnRequest { success: vec![op], ..Default::default() };
-        let many = pb::TxnRequest {
-            success: vec![op(request_op::Request::RequestRange(get("k"))); 129],
-            ..Default::default()
-        };
-        let twice = pb::TxnRequest { success: vec![put_op("k", "v"); 2], ..Default::default() };
+        let many = txn_of(vec![op(request_op::Request::RequestRange(get("k"))); 129]);
+        let twice = txn_of(vec![put_op("k", "v"); 2]);
         let large = put_request("k", vec![0; 1_572_864]);
         for (got, code, text, why) in [
             (
@@ -158,7 +148,7 @@ fn refusals_have_etcds_codes_and_texts() {
                 "no such lease",
             ),
             (
-                kv.txn(txn(pb::RequestOp { request: None })).await.err(),
+                kv.txn(txn_of([pb::RequestOp { request: None }])).await.err(),
                 Code::InvalidArgument,
                 "etcdserver: key not found",
                 "an operation of no kind",
@@ -194,49 +184,31 @@ fn refusals_have_etcds_codes_and_texts() {
                 "filtered",
             ),
             (
-                ClusterClient::new(connection.clone())
-                    .member_add(pb::MemberAddRequest::default())
-                    .await
-                    .err(),
+                connection.cluster().member_add(pb::MemberAddRequest::default()).await.err(),
                 Code::InvalidArgument,
                 "etcdserver: given member URLs are invalid",
                 "a member that nobody could reach",
             ),
             (
-                ClusterClient::new(connection.clone())
-                    .member_add(pb::MemberAddRequest {
-                        peer_ur_ls: vec!["http://127.0.0.1:2380".to_owned()],
-                        is_learner: false,
-                    })
-                    .await
-                    .err(),
+                connection.add_member("http://127.0.0.1:2380", false).await.err(),
                 Code::FailedPrecondition,
                 "etcdserver: Peer URLs already exists",
                 "a member where another one is",
             ),
             (
-                ClusterClient::new(connection.clone())
-                    .member_remove(pb::MemberRemoveRequest { id: 0xd2 })
-                    .await
-                    .err(),
+                connection.cluster().member_remove(pb::MemberRemoveRequest { id: 0xd2 }).await.err(),
                 Code::Unknown,
                 "etcdserver: re-configuration failed due to not enough started members",
                 "the last member",
             ),
             (
-                ClusterClient::new(connection.clone())
-                    .member_remove(pb::MemberRemoveRequest { id: 1 })
-                    .await
-                    .err(),
+                connection.cluster().member_remove(pb::MemberRemoveRequest { id: 1 }).await.err(),
                 Code::NotFound,
                 "etcdserver: member not found",
                 "no member",
             ),
             (
-                ClusterClient::new(connection.clone())
-                    .member_promote(pb::MemberPromoteRequest { id: 0xd2 })
-                    .await
-                    .err(),
+                connection.cluster().member_promote(pb::MemberPromoteRequest { id: 0xd2 }).await.err(),
                 Code::FailedPrecondition,
                 "etcdserver: can only promote a learner member",
                 "a member that votes",
@@ -246,15 +218,6 @@ fn refusals_have_etcds_codes_and_texts() {
             assert_eq!((got.code(), got.message()), (code, text), "{why}");
         }
     });
-}
-
-/// Sends raw bytes as a unary call to `path`, and returns the expected error.
-async fn refusal_of(running: &Running, path: &'static str, message: Vec<u8>) -> Status {
-    let mut client = tonic::client::Grpc::new(Connection::new(running.client).await);
-    client.ready().await.expect("connected");
-    let path = http::uri::PathAndQuery::from_static(path);
-    let call = client.unary(tonic::Request::new(Bytes::from(message)), path, RawCodec);
-    soon(call).await.expect_err("refused")
 }
 
 #[test]
@@ -298,11 +261,11 @@ fn what_is_no_request_is_refused_by_grpc_itself() {
                 "no such service",
             ),
         ] {
-            let got = refusal_of(running, path, message).await;
+            let got = running.connect().await.unary(path, message).await.expect_err("refused");
             assert_eq!(got.code(), code, "{why}: {got}");
             assert!(got.message().starts_with(&text), "{why}: {got}");
         }
-        let mut kv = Kv::new(Connection::new(running.client).await);
+        let mut kv = running.connect().await.kv();
         kv.put(put_request("a", "1")).await.expect("it serves on");
     });
 }
@@ -310,12 +273,12 @@ fn what_is_no_request_is_refused_by_grpc_itself() {
 #[test]
 fn metadata_is_looked_at() {
     served(async |running| {
-        let mut kv = Kv::new(Connection::new(running.client).await);
+        let mut kv = running.connect().await.kv();
         let mut request = tonic::Request::new(get("a"));
         request.metadata_mut().insert("hasleader", "true".parse().expect("text"));
         request.metadata_mut().insert("client-api-version", "3.7".parse().expect("text"));
         kv.range(request).await.expect("there is a leader");
-        let text = crate::common::page(running.metrics, "GET", "/metrics").await.text;
+        let text = page(running.metrics, "GET", "/metrics").await.text;
         let counted = r#"etcd_server_client_requests_total{client_api_version="3.7",type="unary"} 1"#;
         assert!(text.lines().any(|line| line == counted), "{counted} is not in\n{text}");
     });
@@ -324,25 +287,12 @@ fn metadata_is_looked_at() {
 #[test]
 fn a_streamed_range_is_the_range_in_pieces() {
     served(async |running| {
-        let mut kv = Kv::new(Connection::new(running.client).await);
-        let puts = |n: usize| pb::TxnRequest {
-            success: (0..100)
-                .map(|i| {
-                    let key = Bytes::from(format!("k{n}{i:02}"));
-                    op(request_op::Request::RequestPut(pb::PutRequest { key, ..Default::default() }))
-                })
-                .collect(),
-            ..Default::default()
-        };
+        let mut kv = running.connect().await.kv();
+        let puts = |n: usize| txn_of((0..100).map(|i| put_op(format!("k{n}{i:02}"), "")));
         for n in 0..2 {
             kv.txn(puts(n)).await.expect("written");
         }
-        let request = pb::RangeRequest {
-            key: Bytes::from("k"),
-            range_end: Bytes::from("l"),
-            limit: 150,
-            ..Default::default()
-        };
+        let request = pb::RangeRequest { limit: 150, ..range("k", "l") };
         let whole = kv.range(request.clone()).await.expect("read").into_inner();
         let mut chunks = kv.range_stream(request).await.expect("begun").into_inner();
         let mut kvs = Vec::new();
@@ -371,7 +321,7 @@ struct Watching {
 
 impl Watching {
     async fn new(running: &Running) -> Watching {
-        let mut client = WatchClient::new(Connection::new(running.client).await);
+        let mut client = running.connect().await.watch();
         let (requests, queue) = mpsc::unbounded_channel();
         let answers = client.watch(UnboundedReceiverStream::new(queue)).await.expect("begun").into_inner();
         Watching { requests, answers }
@@ -393,18 +343,10 @@ impl Watching {
 #[test]
 fn a_watch_tells_what_was_and_what_comes() {
     served(async |running| {
-        let mut kv = Kv::new(Connection::new(running.client).await);
+        let mut kv = running.connect().await.kv();
         kv.put(put_request("a", "1")).await.expect("written");
         let mut watching = Watching::new(running).await;
-        let all = Bytes::from_static(&[0]);
-        let from_two = pb::WatchCreateRequest {
-            key: all.clone(),
-            range_end: all,
-            start_revision: 2,
-            prev_kv: true,
-            ..Default::default()
-        };
-        watching.create(from_two);
+        watching.create(pb::WatchCreateRequest { start_revision: 2, prev_kv: true, ..watch_of("\0", "\0") });
         let created = watching.next().await.expect("an answer");
         assert!(created.created && !created.canceled && created.events.is_empty());
         assert_eq!((created.watch_id, revision(created.header)), (0, 2));
@@ -441,7 +383,7 @@ fn a_watch_tells_what_was_and_what_comes() {
 #[test]
 fn a_stream_that_is_half_closed_goes_on_telling() {
     served(async |running| {
-        let mut kv = Kv::new(Connection::new(running.client).await);
+        let mut kv = running.connect().await.kv();
         let mut watching = Watching::new(running).await;
         watching.create(pb::WatchCreateRequest { key: Bytes::from("a"), ..Default::default() });
         assert!(watching.next().await.expect("an answer").created);
@@ -468,30 +410,26 @@ fn streams_end_when_the_server_does() {
 #[test]
 fn what_was_answered_is_there_after_a_restart() {
     served(async |running| {
-        let mut kv = Kv::new(Connection::new(running.client).await);
+        let mut kv = running.connect().await.kv();
         for value in ["1", "2", "3"] {
             kv.put(put_request("a", value)).await.expect("written");
         }
         let port = running.client.port();
         running.restart().await;
         assert_eq!(running.client.port(), port, "on the same port at once");
-        let mut kv = Kv::new(Connection::new(running.client).await);
+        let mut kv = running.connect().await.kv();
         let read = kv.range(get("a")).await.expect("read").into_inner();
         assert_eq!((value(&read), read.kvs[0].version, revision(read.header)), (&b"3"[..], 3, 4));
-        assert_eq!(
-            revision(kv.put(put_request("b", "1")).await.expect("written").into_inner().header),
-            5,
-            "no revision is lost"
-        );
+        assert_eq!(put(&kv, "b", "1").await, 5, "no revision is lost");
     });
 }
 
 #[test]
 fn keys_go_with_their_lease() {
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut kv = Kv::new(connection.clone());
-        let mut leases = LeaseClient::new(connection);
+        let connection = running.connect().await;
+        let mut kv = connection.kv();
+        let mut leases = connection.lease();
         let start = Instant::now();
         let granted = leases
             .lease_grant(pb::LeaseGrantRequest { ttl: 100, id: 7 })
@@ -536,17 +474,12 @@ fn keys_go_with_their_lease() {
 #[test]
 fn renewals_of_many_leases_share_the_disk() {
     served(async |running| {
-        let mut leases = LeaseClient::new(Connection::new(running.client).await);
+        let mut leases = running.connect().await.lease();
         const COUNT: i64 = 400;
         for id in 1..=2 {
             leases.lease_grant(pb::LeaseGrantRequest { ttl: 100, id }).await.expect("granted");
         }
-        let synced = async || -> f64 {
-            let text = page(running.metrics, "GET", "/metrics").await.text;
-            let count = "etcd_disk_wal_fsync_duration_seconds_count ";
-            let count = text.lines().find_map(|line| line.strip_prefix(count)).expect("counted");
-            count.parse().expect("a number")
-        };
+        let synced = async || metric(running.metrics, "etcd_disk_wal_fsync_duration_seconds_count").await;
         let before = synced().await;
         let ids = (0..COUNT).map(|n| pb::LeaseKeepAliveRequest { id: n % 3 });
         let mut renewed = leases.lease_keep_alive(tokio_stream::iter(ids)).await.expect("begun").into_inner();
@@ -563,14 +496,14 @@ fn renewals_of_many_leases_share_the_disk() {
 #[test]
 fn a_member_tells_of_itself() {
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut maintenance = MaintenanceClient::new(connection.clone());
+        let connection = running.connect().await;
+        let mut maintenance = connection.maintenance();
         let status = maintenance.status(pb::StatusRequest {}).await.expect("known").into_inner();
         assert_eq!((status.version.as_str(), status.storage_version.as_str()), ("3.7.3", "3.7.0"));
         assert_eq!((status.leader, status.db_size_quota, status.is_learner), (0xd2, 2 << 30, false));
         assert!(status.raft_index > 0 && status.raft_term > 0 && status.errors.is_empty());
 
-        let mut cluster = ClusterClient::new(connection.clone());
+        let mut cluster = connection.cluster();
         let listed = cluster
             .member_list(pb::MemberListRequest { linearizable: true })
             .await
@@ -587,22 +520,18 @@ fn a_member_tells_of_itself() {
             assert_eq!(maintenance.alarm(get).await.expect("told").into_inner().alarms.len(), want, "{why}");
         }
         assert_eq!(raised, [pb::AlarmMember { member_id: 0xd2, alarm: 1 }]);
-        let mut kv = Kv::new(connection);
+        let mut kv = connection.kv();
         let refused = kv.put(put_request("a", "1")).await.expect_err("no space");
         assert_eq!(refused.message(), "etcdserver: mvcc: database space exceeded");
         let status = maintenance.status(pb::StatusRequest {}).await.expect("known").into_inner();
         assert_eq!(status.errors, ["memberID:210 alarm:NOSPACE"]);
-        let health = crate::common::page(running.client, "GET", "/health").await;
+        let health = page(running.client, "GET", "/health").await;
         assert_eq!(
             (health.status, health.text.as_str()),
             (503, "{\"health\":\"false\",\"reason\":\"ALARM NOSPACE\"}\n")
         );
-        assert_eq!(crate::common::page(running.client, "GET", "/health?exclude=NOSPACE").await.status, 200);
-        assert_eq!(
-            crate::common::page(running.client, "GET", "/readyz").await.status,
-            200,
-            "a full store is ready"
-        );
+        assert_eq!(page(running.client, "GET", "/health?exclude=NOSPACE").await.status, 200);
+        assert_eq!(page(running.client, "GET", "/readyz").await.status, 200, "a full store is ready");
         let clear = pb::AlarmRequest { action: 2, ..raise };
         assert_eq!(maintenance.alarm(clear).await.expect("cleared").into_inner().alarms, raised);
         kv.put(put_request("a", "1")).await.expect("there is space again");
@@ -616,14 +545,12 @@ fn a_member_tells_of_itself() {
 #[test]
 fn many_watchers_are_told_the_same() {
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut kv = Kv::new(connection.clone());
-        let mut watch = WatchClient::new(connection);
+        let connection = running.connect().await;
+        let mut kv = connection.kv();
+        let mut watch = connection.watch();
         let (requests, incoming) = mpsc::unbounded_channel();
         let create = |watch_id, prev_kv| {
-            let create =
-                pb::WatchCreateRequest { key: Bytes::from("a"), watch_id, prev_kv, ..Default::default() };
-            pb::WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) }
+            watch_request(pb::WatchCreateRequest { watch_id, prev_kv, ..watch_of("a", "") })
         };
         for id in 1..=20 {
             requests.send(create(id, id > 10)).expect("open");
@@ -667,7 +594,7 @@ fn a_client_that_leaves_holds_up_nobody_and_its_memory_is_given_back_when_all_re
     let release_memory = || _ = RELEASED.fetch_add(1, Ordering::SeqCst);
     let settings = Settings { shards_max: 1, release_memory, ..settings(dir.path()) };
     served_with(settings, dir, async |running| {
-        let kv = Kv::new(Connection::new(running.client).await);
+        let kv = running.connect().await.kv();
         // A new replica set elects its leaders after its members have started.
         crate::common::until(async || page(running.client, "GET", "/health").await.status == 200).await;
         let until = Instant::now() + Duration::from_secs(5);
@@ -682,11 +609,6 @@ fn a_client_that_leaves_holds_up_nobody_and_its_memory_is_given_back_when_all_re
         }
         readers.join_all().await;
         assert_eq!(RELEASED.load(Ordering::SeqCst), 0, "while others are served");
-        soon(async {
-            while RELEASED.load(Ordering::SeqCst) == 0 {
-                sleep(Duration::from_millis(100)).await;
-            }
-        })
-        .await;
+        crate::common::until(async || RELEASED.load(Ordering::SeqCst) > 0).await;
     });
 }

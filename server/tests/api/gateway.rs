@@ -17,34 +17,24 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::{Message, client::IntoClientRequest as _};
 
-use crate::common::{block_on, served, soon};
+use crate::common::{block_on, exchange, served, soon};
 
 fn with_gateway(test: impl AsyncFnOnce(SocketAddr)) {
     match std::env::var("GATEWAY") {
-        Ok(address) => {
-            block_on(test(address.parse().expect("HOST:PORT")));
-        }
+        Ok(address) => block_on(test(address.parse().expect("HOST:PORT"))),
         Err(_) => served(async |running| test(running.client).await),
     }
 }
 
-async fn ask<B>(
+async fn ask(
     address: SocketAddr,
     method: &str,
     path: &str,
     headers: &[(&str, &str)],
-    body: B,
-) -> http::Response<Incoming>
-where
-    B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
-    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-{
+    body: impl http_body::Body<Data = Bytes, Error = Infallible> + Send + Unpin + 'static,
+) -> http::Response<Incoming> {
     let stream = TcpStream::connect(address).await.expect("it listens");
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.expect("HTTP/1");
-    tokio::spawn(connection);
-    let request = http::Request::builder().method(method).uri(path).header("host", "localhost");
-    let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-    soon(sender.send_request(request.body(body).expect("a request"))).await.expect("an answer")
+    soon(exchange(stream, method, path, &[&[("host", "localhost")], headers].concat(), body)).await
 }
 
 /// Posts `body`. Returns the status and the JSON response, without the response headers that vary between

@@ -12,8 +12,6 @@ use server_base::protocol::pb::etcdserverpb as pb;
 use tempfile::TempDir;
 
 use crate::common::bolt::{PAGE_BYTES, number, saved, seen};
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::kv::{grant, open_watch, put, put_leased, range, watch_of};
 use crate::common::{Connection, served, served_with, settings, soon};
 
@@ -22,14 +20,13 @@ use crate::common::{Connection, served, served_with, settings, soon};
 fn example() -> (Vec<u8>, Vec<String>) {
     let mut example = None;
     served(async |running| {
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         grant(&connection, 7, 1000).await;
         for revision in 2..=50 {
             let key = format!("k{revision:02}");
             put_leased(&connection, &key, key.repeat(100), if revision == 45 { 7 } else { 0 }).await;
         }
-        let compact = pb::CompactionRequest { revision: 20, physical: true };
-        KvClient::new(connection.clone()).compact(compact).await.unwrap();
+        connection.compact(20).await;
         example = Some((saved(connection.clone()).await, seen(connection).await));
     });
     example.unwrap()
@@ -89,7 +86,7 @@ fn compressed_snapshots_and_bare_databases_become_the_same_store() {
     ] {
         let dir = import(&bytes, skips_hash_check, 0).expect(why);
         served_with(settings(dir.path()), dir, async |running| {
-            assert_eq!(seen(Connection::new(running.client).await).await, before, "{why}");
+            assert_eq!(seen(running.connect().await).await, before, "{why}");
         });
     }
 }
@@ -139,7 +136,7 @@ fn with_markers(snapshot: &[u8], revisions: &[i64]) -> Vec<u8> {
 
 async fn all(connection: &Connection, revision: i64) -> Result<pb::RangeResponse, tonic::Status> {
     let all = pb::RangeRequest { revision, ..range("\0", "\0") };
-    KvClient::new(connection.clone()).range(all).await.map(tonic::Response::into_inner)
+    connection.kv().range(all).await.map(tonic::Response::into_inner)
 }
 
 #[test]
@@ -147,7 +144,7 @@ fn markers_of_earlier_bumps_are_not_keys() {
     let (snapshot, _) = example();
     let dir = import(&with_markers(&snapshot, &[10, 20]), true, 0).expect("bumped twice");
     served_with(settings(dir.path()), dir, async |running| {
-        let all = all(&Connection::new(running.client).await, 0).await.unwrap();
+        let all = all(&running.connect().await, 0).await.unwrap();
         assert_eq!((all.count, all.header.unwrap().revision), (47, 50));
     });
     let error = import(&with_markers(&snapshot, &[21]), true, 0).expect_err("etcdutl compacts to its marker");
@@ -175,7 +172,7 @@ fn a_bump_raises_the_revision_and_compacts_the_history() {
         served_with(settings(dir.path()), dir, async |running| {
             assert_eq!(put(&running.client, "new", "new".repeat(100)).await, bumped + 1);
             running.restart().await;
-            let connection = Connection::new(running.client).await;
+            let connection = running.connect().await;
             let pairs = all(&connection, bumped).await.unwrap().kvs;
             assert!(pairs.iter().map(|pair| pair.mod_revision).eq(2..=50), "keys keep their revisions");
             assert!(pairs.iter().all(|pair| pair.value == pair.key.repeat(100)));
@@ -185,10 +182,7 @@ fn a_bump_raises_the_revision_and_compacts_the_history() {
                 let events = watch(&connection, start).await.events;
                 assert_eq!(events[0].kv.as_ref().unwrap().mod_revision, bumped + 1, "from {start}");
             }
-            LeaseClient::new(connection.clone())
-                .lease_revoke(pb::LeaseRevokeRequest { id: 7 })
-                .await
-                .unwrap();
+            connection.revoke(7).await;
             assert_eq!(all(&connection, 0).await.unwrap().count, 49, "the lease still held its key");
         });
     }

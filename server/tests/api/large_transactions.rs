@@ -5,7 +5,7 @@ use client::{Client, Error, Isolation, KeyRange, Transaction};
 
 use crate::client_failover::{Fault, proxy};
 use crate::common::scrape::Scrape;
-use crate::common::{page, served, soon, topology};
+use crate::common::{served, soon, topology};
 use crate::transaction_api::{change, conflicts, fill};
 use crate::transactions::{at_every_url_with, empty, everywhere};
 
@@ -106,8 +106,7 @@ fn a_range_deletion_checks_each_key_only_on_an_older_member() {
     served(async |running| {
         let (url, switch) = proxy(running.client).await;
         let client = Client::builder([url]).connect().await.expect("connected");
-        let metric =
-            async |name: &str| Scrape::new(&page(running.metrics, "GET", "/metrics").await.text).value(name);
+        let metric = async |name: &str| Scrape::of(running.metrics).await.value(name);
         for (fault, requests) in [(None, 1.0), (Some(Fault::Older), 2.0)] {
             fill(&client, (0..3).map(|number| key(number, 3))).await;
             let mut transaction = client.begin(Isolation::Serializable);

@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use server_base::protocol::pb::etcdserverpb::{
-    MemberListRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest,
-    request_op,
+    PutRequest, RangeRequest, WatchCreateRequest, WatchRequest, request_op,
 };
+use server_base::settings::Settings;
 use server_member::serve::Server;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -15,25 +15,20 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::watch_client::WatchClient;
-use crate::common::kv::{open_watch, put_op, put_request, watch_of};
-use crate::common::{Connection, runtime, served, served_with, settings, soon};
+use crate::common::kv::{op, open_watch, put_op, put_request, txn_of, watch_of};
+use crate::common::{Connection, block_on, end, served, served_as, served_with, settings, soon};
 
 #[test]
 fn streams_beyond_the_limit_wait() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let mut settings = settings(dir.path());
-    settings.listen.max_concurrent_streams = 2;
-    served_with(settings, dir, async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut kv = KvClient::new(connection.clone());
+    let adjust = |settings: &mut Settings| settings.listen.max_concurrent_streams = 2;
+    served_as(adjust, async |running| {
+        let connection = running.connect().await;
+        let mut kv = connection.kv();
         kv.put(put_request("a", "")).await.expect("one at a time");
         let mut watches = Vec::new();
         for _ in 0..2 {
             let (requests, queue) = mpsc::channel::<WatchRequest>(1);
-            let mut client = WatchClient::new(connection.clone());
+            let mut client = connection.watch();
             let answers = soon(client.watch(ReceiverStream::new(queue))).await.expect("begun").into_inner();
             watches.push((requests, answers));
         }
@@ -49,7 +44,7 @@ fn a_request_is_as_large_as_in_etcds_log() {
     // The bytes that etcd's log entry adds to a request: its id, tags and lengths.
     const AROUND: usize = 18;
     served(async |running| {
-        let mut kv = KvClient::new(Connection::new(running.client).await);
+        let mut kv = running.connect().await.kv();
         for (len, want, why) in [
             (1_572_864, Ok(()), "the limit"),
             (1_572_865, Err("etcdserver: request is too large"), "one byte more"),
@@ -61,9 +56,9 @@ fn a_request_is_as_large_as_in_etcds_log() {
             let got = kv.put(put.clone()).await;
             assert_eq!(got.as_ref().map(drop).map_err(Status::message), want, "{why}");
             let read = RangeRequest { key: put.value, ..RangeRequest::default() };
-            let read = RequestOp { request: Some(request_op::Request::RequestRange(read)) };
-            let read = TxnRequest { success: vec![read], ..TxnRequest::default() };
-            kv.txn(read).await.expect("what only reads is not logged");
+            kv.txn(txn_of([op(request_op::Request::RequestRange(read))]))
+                .await
+                .expect("what only reads is not logged");
         }
         let unsound = PutRequest { ignore_value: true, ..put_request("a", "v".repeat(1_600_000)) };
         let refused = kv.put(unsound).await.expect_err("two faults");
@@ -74,12 +69,11 @@ fn a_request_is_as_large_as_in_etcds_log() {
 /// etcd#10705, etcd#7923: after a limit was raised, some layer still enforced the old one.
 #[test]
 fn limits_that_are_raised_are_raised_everywhere() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let mut settings = settings(dir.path());
-    (settings.max_request_bytes, settings.max_txn_ops) = (8 << 20, 4000);
-    served_with(settings, dir, async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut kv = KvClient::new(connection.clone()).max_decoding_message_size(usize::MAX);
+    let adjust =
+        |settings: &mut Settings| (settings.max_request_bytes, settings.max_txn_ops) = (8 << 20, 4000);
+    served_as(adjust, async |running| {
+        let connection = running.connect().await;
+        let mut kv = connection.kv().max_decoding_message_size(usize::MAX);
         let create = WatchCreateRequest { prev_kv: true, ..watch_of("a", "z") };
         let mut told = open_watch(&connection, create).await;
 
@@ -92,10 +86,7 @@ fn limits_that_are_raised_are_raised_everywhere() {
         let refused = kv.put(large(9 << 20)).await.expect_err("more than gRPC takes");
         assert_eq!(refused.message(), "grpc: received message larger than max (9437192 vs. 8912896)");
 
-        let puts = |count: usize| {
-            let one = |n| put_op(format!("k{n}"), "");
-            TxnRequest { success: (0..count).map(one).collect(), ..Default::default() }
-        };
+        let puts = |count: usize| txn_of((0..count).map(|n| put_op(format!("k{n}"), "")));
         let refused = kv.txn(puts(4001)).await.expect_err("one more");
         assert_eq!(refused.message(), "etcdserver: too many operations in txn request");
         for revision in [3, 4] {
@@ -132,20 +123,20 @@ fn who_does_not_answer_is_left() {
     settings.listen.keepalive_interval = Some(Duration::from_millis(200));
     settings.listen.keepalive_timeout = Some(Duration::from_secs(3));
     served_with(settings, dir, async |running| {
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         let mut silent = TcpStream::connect(running.client).await.expect("it listens");
         silent.write_all(BEGINNING).await.expect("sent");
         let came = all_of(&mut silent).await;
         assert!(came.windows(5).any(|frame| frame == [0, 0, 8, 6, 0]), "it was pinged first: {came:?}");
         tokio::time::sleep(Duration::from_millis(600)).await;
-        KvClient::new(connection).put(put_request("a", "")).await.expect("one that answers is kept");
+        connection.kv().put(put_request("a", "")).await.expect("one that answers is kept");
     });
 }
 
 #[test]
 fn who_pings_too_often_is_sent_away() {
     served(async |running| {
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         let mut pinging = TcpStream::connect(running.client).await.expect("it listens");
         pinging.write_all(BEGINNING).await.expect("sent");
         for _ in 0..4 {
@@ -157,7 +148,7 @@ fn who_pings_too_often_is_sent_away() {
         assert!(came.ends_with(goaway), "{came:?}");
         let pongs = came.windows(5).filter(|frame| *frame == [0, 0, 8, 6, 1]).count();
         assert_eq!(pongs, 4, "all were answered: {came:?}");
-        KvClient::new(connection).put(put_request("a", "")).await.expect("nobody else minds");
+        connection.kv().put(put_request("a", "")).await.expect("nobody else minds");
     });
 }
 
@@ -207,15 +198,8 @@ fn the_cluster_remembers_where_peers_reach_a_member() {
     ] {
         let server = Server::start(settings).expect("it starts");
         let address = server.addresses()[0];
-        let runtime = runtime();
-        let members = runtime.block_on(async {
-            let mut cluster = ClusterClient::new(Connection::new(address).await);
-            let request = MemberListRequest { linearizable: true };
-            soon(cluster.member_list(request)).await.expect("listed").into_inner().members
-        });
-        drop(runtime);
-        server.stop();
-        server.wait().expect("it ends well");
+        let members = block_on(async { Connection::new(address).await.members().await });
+        end(server);
         assert_eq!(members.len(), 1, "{why}");
         assert_eq!(members[0].peer_ur_ls, ["http://127.0.0.1:2380"], "{why}");
         assert_eq!(

@@ -7,12 +7,10 @@ use server_base::import::{self, Imported};
 use server_base::protocol::pb::authpb::{Permission, UserAddOptions};
 use server_base::protocol::pb::etcdserverpb as pb;
 
-use crate::common::bolt::{items, number, saved, seen};
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
-use crate::common::kv::{grant, range};
+use crate::common::bolt::{etcd_database, saved, seen};
+use crate::common::kv::{deletion, grant, op, put_leased, put_op, put_request};
 use crate::common::wal::{WalFile, name};
-use crate::common::{Connection, served, served_with, settings};
+use crate::common::{served, served_with, settings};
 
 /// The subset of etcd's `InternalRaftRequest` that these tests use.
 #[derive(Clone, PartialEq, Message)]
@@ -58,8 +56,7 @@ struct Header {
 }
 
 fn put_entry(key: &str, lease: i64) -> Request {
-    let put = pb::PutRequest { key: key.to_owned().into(), value: "v".into(), lease, ..Default::default() };
-    Request { put: Some(put), ..Request::default() }
+    Request { put: Some(pb::PutRequest { lease, ..put_request(key, "v") }), ..Request::default() }
 }
 
 /// Marks `request` as sent by a user who authenticated at auth revision `revision`.
@@ -79,26 +76,15 @@ struct Database {
 fn database() -> (Database, Vec<u8>) {
     let mut copy = Vec::new();
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut kv = KvClient::new(connection.clone());
+        let connection = running.connect().await;
         grant(&connection, 7, 1000).await;
         for n in 0..50 {
-            let request = put_entry(&format!("k{:02}", n % 13), if n % 5 == 0 { 7 } else { 0 });
-            kv.put(request.put.expect("a put")).await.expect("put");
+            put_leased(&connection, format!("k{:02}", n % 13), "v", if n % 5 == 0 { 7 } else { 0 }).await;
         }
         copy = saved(connection).await;
     });
-    let bytes = copy[..copy.len() - 32].to_vec();
-    let mut buckets = Vec::new();
-    items(&bytes, number(&bytes, 16 + 16, 8), &mut buckets);
-    let meta = buckets.iter().find(|(name, _)| name == b"meta").expect("it is there");
-    let mut facts = Vec::new();
-    items(&bytes, number(&meta.1, 0, 8), &mut facts);
-    let fact = |name: &str| {
-        let value = facts.iter().find(|(key, _)| key == name.as_bytes()).expect("it is told").1.clone();
-        u64::from_be_bytes(value.try_into().expect("8 bytes"))
-    };
-    (Database { index: fact("consistent_index"), term: fact("term"), bytes }, copy)
+    let (bytes, index, term) = etcd_database(&copy);
+    (Database { bytes, index, term }, copy)
 }
 
 impl Database {
@@ -124,26 +110,23 @@ impl Database {
 }
 
 fn requests() -> Vec<Request> {
-    let key = |key: &'static str| key.into();
-    let delete = |from, to| pb::DeleteRangeRequest { key: key(from), range_end: key(to), prev_kv: false };
-    let op = |request| pb::RequestOp { request: Some(request) };
     let txn = |version| pb::TxnRequest {
         compare: vec![pb::Compare {
-            key: key("k01"),
+            key: "k01".into(),
             target_union: Some(pb::compare::TargetUnion::Version(version)),
             ..Default::default()
         }],
-        success: vec![op(pb::request_op::Request::RequestPut(put_entry("won", 0).put.expect("a put")))],
+        success: vec![put_op("won", "v")],
         failure: vec![
-            op(pb::request_op::Request::RequestDeleteRange(delete("k03", "k05"))),
+            op(pb::request_op::Request::RequestDeleteRange(deletion("k03", "k05"))),
             op(pb::request_op::Request::RequestPut(put_entry("lost", 8).put.expect("a put"))),
         ],
     };
     vec![
         put_entry("new", 0),
         put_entry("k05", 7),
-        Request { delete: Some(delete("k10", "k12")), ..Request::default() },
-        Request { delete: Some(delete("absent", "")), ..Request::default() },
+        Request { delete: Some(deletion("k10", "k12")), ..Request::default() },
+        Request { delete: Some(deletion("absent", "")), ..Request::default() },
         Request { grant: Some(pb::LeaseGrantRequest { ttl: 500, id: 8 }), ..Request::default() },
         Request { txn: Some(txn(4)), ..Request::default() },
         Request { txn: Some(txn(99)), ..Request::default() },
@@ -176,8 +159,8 @@ fn the_end_of_the_log_is_what_clients_did() {
     import(&folder.path().join("copy.db"), dir.path()).expect("imported");
     let mut want = Vec::new();
     served_with(settings(dir.path()), dir, async |running| {
-        let connection = Connection::new(running.client).await;
-        let (mut kv, mut leases) = (KvClient::new(connection.clone()), LeaseClient::new(connection.clone()));
+        let connection = running.connect().await;
+        let (mut kv, mut leases) = (connection.kv(), connection.lease());
         for Request { put, delete, txn, compact, grant, revoke, .. } in requests() {
             // Some requests are meant to fail.
             if let Some(put) = put {
@@ -204,10 +187,10 @@ fn the_end_of_the_log_is_what_clients_did() {
         let imported = import(&etcd, dir.path()).expect("imported");
         assert_eq!((imported.entries, imported.leases), (12, 1));
         served_with(settings(dir.path()), dir, async |running| {
-            let connection = Connection::new(running.client).await;
+            let connection = running.connect().await;
             assert_eq!(seen(connection.clone()).await, want);
             running.restart().await;
-            assert_eq!(seen(Connection::new(running.client).await).await, want, "also after a restart");
+            assert_eq!(seen(running.connect().await).await, want, "also after a restart");
         });
     }
 }
@@ -261,9 +244,8 @@ fn users_may_do_in_the_log_what_etcd_let_them() {
     let dir = tempfile::tempdir().expect("a directory");
     import(folder.path(), dir.path()).expect("imported");
     served_with(settings(dir.path()), dir, async |running| {
-        let mut kv = KvClient::new(Connection::new(running.client).await);
-        let new = range("a", "d");
-        let found = kv.range(new).await.expect("authentication is off").into_inner().kvs;
+        // Authentication is off.
+        let found = running.connect().await.read("a", "d").await.kvs;
         let found: Vec<_> = found.iter().map(|pair| String::from_utf8_lossy(&pair.key)).collect();
         assert_eq!(found, ["a0 nobody is root yet", "a1 bob", "a3 bob", "c2 root", "c4 anybody"]);
     });

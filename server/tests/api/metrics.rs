@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use server_base::config::MetricsDetail;
 
 use crate::common::scrape::{QUERIES, QUERIES_OF_SEVERAL, Scrape, selectors, traffic};
-use crate::common::{page, served_with, settings};
+use crate::common::{served_with, settings};
 
 /// Sends a mix of requests to a member, and runs `test` on its metrics.
 fn scraped(test: impl FnOnce(&Scrape)) {
@@ -16,8 +16,7 @@ fn scraped(test: impl FnOnce(&Scrape)) {
     settings.wall_clock = || 1_800_000_000_000;
     served_with(settings, dir, async |running| {
         traffic(running.client, running.metrics).await;
-        let page = page(running.metrics, "GET", "/metrics").await;
-        test(&Scrape::new(&page.text));
+        test(&Scrape::of(running.metrics).await);
     });
 }
 

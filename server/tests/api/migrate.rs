@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::future::pending;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -20,10 +21,9 @@ use server_tools::migrate::{self, Cutover, MigrateError, Migrated, Progress};
 use server_tools::mirror::{self, MirrorError};
 
 use crate::common::bolt::{saved, seen};
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::kv::{deletion, grant, put, put_leased, put_op, put_request, range};
+use crate::common::kv::{
+    deletion, grant, op, put, put_leased, put_op, put_request, txn_of, watch_of, watch_request,
+};
 use crate::common::{Connection, Running, block_on, served, served_with, settings, soon, until};
 
 const CONFIRMED: Cutover = Cutover { at_once: false, stop_writes: true };
@@ -36,21 +36,24 @@ fn source(running: &Running) -> ClientOptions {
     ClientOptions { endpoints, ..ClientOptions::default() }
 }
 
-async fn delete(kv: &mut KvClient<Connection>, key: &'static str, range_end: &'static str) {
-    let request =
-        pb::DeleteRangeRequest { key: key.into(), range_end: range_end.into(), ..Default::default() };
-    kv.delete_range(request).await.expect("deleted");
+/// Migrates to the data directory `target`, and cuts over without a confirmation.
+async fn at_once(
+    source: &ClientOptions,
+    target: &Path,
+    told: &mut dyn FnMut(Progress),
+) -> Result<Migrated, MigrateError> {
+    soon(migrate::run(source, &settings(target), AT_ONCE, pending(), pending(), told)).await
 }
 
 /// Writes a history with puts, a lease, a deletion and a compaction.
 async fn live(connection: &Connection) {
-    let mut kv = KvClient::new(connection.clone());
     grant(connection, 7, 1000).await;
     for n in 0..60usize {
-        put_leased(&kv, format!("k{:02}", n % 13), "v".repeat(n * 9), if n % 5 == 0 { 7 } else { 0 }).await;
+        put_leased(connection, format!("k{:02}", n % 13), "v".repeat(n * 9), if n % 5 == 0 { 7 } else { 0 })
+            .await;
     }
-    delete(&mut kv, "k03", "k05").await;
-    kv.compact(pb::CompactionRequest { revision: 25, physical: true }).await.expect("compact");
+    connection.delete("k03", "k05").await;
+    connection.compact(25).await;
 }
 
 #[test]
@@ -60,17 +63,18 @@ fn a_store_moves_while_it_is_written_to() {
     let mut before = Vec::new();
     let mut migrated = None;
     served(async |running| {
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         live(&connection).await;
         let is_over = Arc::new(AtomicBool::new(false));
         let writer = tokio::spawn({
-            let (mut kv, is_over) = (KvClient::new(connection.clone()), Arc::clone(&is_over));
+            let (connection, is_over) = (connection.clone(), Arc::clone(&is_over));
             async move {
                 let (mut count, mut last) = (0, 0);
                 while !is_over.load(Ordering::Relaxed) || count < 100 {
-                    last = put_leased(&kv, format!("w{:02}", count % 31), "v".repeat(count % 700), 7).await;
+                    last = put_leased(&connection, format!("w{:02}", count % 31), "v".repeat(count % 700), 7)
+                        .await;
                     if count % 10 == 9 {
-                        delete(&mut kv, "w05", "w09").await;
+                        connection.delete("w05", "w09").await;
                     }
                     count += 1;
                 }
@@ -97,7 +101,7 @@ fn a_store_moves_while_it_is_written_to() {
     });
     let Migrated { revision, .. } = migrated.expect("just set");
     served_with(new, target, async |running| {
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         assert_eq!(seen(connection.clone()).await, before);
         assert_eq!(put(&connection, "new", "v").await, revision + 1);
     });
@@ -108,7 +112,7 @@ fn a_migration_that_was_cut_off_leaves_no_member_and_the_next_one_starts_over() 
     let target = tempfile::tempdir().expect("a directory");
     let new = settings(target.path());
     served(async |running| {
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         live(&connection).await;
         let source = source(running);
         let (in_step, is_in_step) = tokio::sync::oneshot::channel();
@@ -139,17 +143,12 @@ fn a_migration_that_was_cut_off_leaves_no_member_and_the_next_one_starts_over() 
 fn a_source_that_was_just_compacted_to_its_newest_revision_moves() {
     let target = tempfile::tempdir().expect("a directory");
     served(async |running| {
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         live(&connection).await;
         // The source remembers this hash, as etcd does the one that it computes while it compacts.
-        let hash = pb::HashKvRequest { revision: 62 };
-        MaintenanceClient::new(connection.clone()).hash_kv(hash).await.expect("hashed");
-        let compact = pb::CompactionRequest { revision: 62, physical: true };
-        KvClient::new(connection).compact(compact).await.expect("compacted");
-        let (source, new) = (source(running), settings(target.path()));
-        soon(migrate::run(&source, &new, AT_ONCE, pending(), pending(), &mut |_| ()))
-            .await
-            .expect("migrated");
+        connection.hash(62).await;
+        connection.compact(62).await;
+        at_once(&source(running), target.path(), &mut |_| ()).await.expect("migrated");
     });
 }
 
@@ -158,24 +157,20 @@ fn a_migrated_source_rejects_every_write_until_it_is_disarmed() {
     let (target, second) =
         (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
     served(async |running| {
-        live(&Connection::new(running.client).await).await;
+        live(&running.connect().await).await;
         let source = source(running);
-        let migrate = async |dir: &tempfile::TempDir| {
-            soon(migrate::run(&source, &settings(dir.path()), AT_ONCE, pending(), pending(), &mut |_| ()))
-                .await
-        };
-        migrate(&target).await.expect("migrated");
-        let again = migrate(&second).await;
+        at_once(&source, target.path(), &mut |_| ()).await.expect("migrated");
+        let again = at_once(&source, second.path(), &mut |_| ()).await;
         assert!(matches!(again, Err(MigrateError::Alarmed)), "a second copy is a second writer: {again:?}");
 
         let client = Client::connect(&source).await.expect("connected");
         let (mut kv, mut leases) = (client.kv(), client.lease());
         let delete = deletion("k00", "");
-        let success = vec![pb::RequestOp { request: Some(Request::RequestDeleteRange(delete.clone())) }];
+        let txn = txn_of([op(Request::RequestDeleteRange(delete.clone()))]);
         for (what, error) in [
             ("put", kv.put(put_request("late", "v")).await.err()),
             ("deletion", kv.delete_range(delete).await.err()),
-            ("transaction", kv.txn(pb::TxnRequest { success, ..Default::default() }).await.err()),
+            ("transaction", kv.txn(txn).await.err()),
             ("compaction", kv.compact(pb::CompactionRequest { revision: 62, physical: false }).await.err()),
             ("grant", leases.lease_grant(pb::LeaseGrantRequest { id: 8, ttl: 60 }).await.err()),
             ("revocation", leases.lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await.err()),
@@ -213,7 +208,7 @@ fn a_lease_that_runs_out_during_the_cutover_expires_only_where_writes_are_accept
             }),
             _ => {}
         };
-        let migrated = soon(migrate::run(&source, &new, AT_ONCE, pending(), pending(), &mut told)).await;
+        let migrated = at_once(&source, target.path(), &mut told).await;
         let client = Client::connect(&source).await.expect("connected");
         assert_eq!(migrated.expect("migrated").revision, client.revision().await.expect("read"));
         disarm(&client).await;
@@ -228,7 +223,7 @@ fn a_lease_that_runs_out_during_the_cutover_expires_only_where_writes_are_accept
 #[test]
 fn a_cutover_that_fails_leaves_the_source_as_the_only_writer() {
     served(async |running| {
-        live(&Connection::new(running.client).await).await;
+        live(&running.connect().await).await;
         let source = source(running);
         let client = Client::connect(&source).await.expect("connected");
         let other = pb::AlarmMember { member_id: 0, alarm: pb::AlarmType::Corrupt as i32 };
@@ -266,16 +261,9 @@ async fn alarms(client: &Client) -> Vec<pb::AlarmMember> {
     client.maintenance().alarm(pb::AlarmRequest::default()).await.expect("listed").into_inner().alarms
 }
 
-async fn set_alarm(
-    client: &Client,
-    action: AlarmAction,
-    pb::AlarmMember { member_id, alarm }: pb::AlarmMember,
-) {
-    client
-        .maintenance()
-        .alarm(pb::AlarmRequest { action: action as i32, member_id, alarm })
-        .await
-        .expect("set");
+async fn set_alarm(client: &Client, action: AlarmAction, alarm: pb::AlarmMember) {
+    let request = pb::AlarmRequest { action: action as i32, member_id: alarm.member_id, alarm: alarm.alarm };
+    client.maintenance().alarm(request).await.expect("set");
 }
 
 /// As `etcdctl alarm disarm`.
@@ -287,9 +275,7 @@ async fn disarm(client: &Client) {
 
 /// Runs `requests` to their end, from a callback of the migration.
 fn meanwhile(source: &ClientOptions, requests: impl AsyncFnOnce(Client) + Send) {
-    let run = || {
-        block_on(async { requests(Client::connect(source).await.expect("connected")).await });
-    };
+    let run = || block_on(async { requests(Client::connect(source).await.expect("connected")).await });
     std::thread::scope(|scope| _ = scope.spawn(run));
 }
 
@@ -297,7 +283,7 @@ fn meanwhile(source: &ClientOptions, requests: impl AsyncFnOnce(Client) + Send) 
 fn a_copy_outlasts_a_compaction() {
     let target = tempfile::tempdir().expect("a directory");
     served(async |running| {
-        live(&Connection::new(running.client).await).await;
+        live(&running.connect().await).await;
         let (source, mut compacted) = (source(running), 0);
         let mut told = |progress| {
             if matches!(progress, Progress::Copying(..)) && compacted == 0 {
@@ -311,8 +297,7 @@ fn a_copy_outlasts_a_compaction() {
                 });
             }
         };
-        let new = settings(target.path());
-        let migrated = soon(migrate::run(&source, &new, AT_ONCE, pending(), pending(), &mut told)).await;
+        let migrated = at_once(&source, target.path(), &mut told).await;
         assert_eq!(migrated.expect("migrated").revision, compacted);
     });
 }
@@ -321,7 +306,7 @@ fn a_copy_outlasts_a_compaction() {
 fn a_write_to_a_writable_source_during_the_comparison_is_migrated_too() {
     let target = tempfile::tempdir().expect("a directory");
     served(async |running| {
-        live(&Connection::new(running.client).await).await;
+        live(&running.connect().await).await;
         let source = source(running);
         let mut told = |progress| {
             if progress == Progress::Verifying(62) {
@@ -342,8 +327,8 @@ fn leases_that_end_during_the_cutover_leave_no_key_behind_and_are_no_writes() {
     let target = tempfile::tempdir().expect("a directory");
     let new = settings(target.path());
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        let (kv, mut leases) = (KvClient::new(connection.clone()), LeaseClient::new(connection));
+        let connection = running.connect().await;
+        let (kv, mut leases) = (connection.kv(), connection.lease());
         for id in 1..=100 {
             leases.lease_grant(pb::LeaseGrantRequest { id, ttl: 1000 }).await.expect("granted");
             put_leased(&kv, format!("lock{id}"), "v", id).await;
@@ -366,10 +351,9 @@ fn leases_that_end_during_the_cutover_leave_no_key_behind_and_are_no_writes() {
         soon(migrate::run(&source, &new, writable, asked, pending(), &mut told)).await.expect("migrated");
     });
     served_with(new, target, async |running| {
-        let connection = Connection::new(running.client).await;
-        let keys =
-            KvClient::new(connection.clone()).range(range("\0", "\0")).await.expect("read").into_inner().kvs;
-        let leases = LeaseClient::new(connection).lease_leases(pb::LeaseLeasesRequest {}).await;
+        let connection = running.connect().await;
+        let keys = connection.read("\0", "\0").await.kvs;
+        let leases = connection.lease().lease_leases(pb::LeaseLeasesRequest {}).await;
         let leases =
             BTreeSet::from_iter(leases.expect("listed").into_inner().leases.iter().map(|lease| lease.id));
         assert_eq!(BTreeSet::from_iter(keys.iter().map(|pair| pair.lease)), leases);
@@ -398,7 +382,7 @@ fn beside(
 fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
     let folder = tempfile::tempdir().expect("a directory");
     served(async |running| {
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         live(&connection).await;
         let copy = folder.path().join("copy.db");
         std::fs::write(&copy, saved(connection.clone()).await).expect("written");
@@ -408,21 +392,18 @@ fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
         let (address, stop, thread) = beside(new, dir);
         let target = ClientOptions { endpoints: vec![address.to_string()], ..ClientOptions::default() };
 
-        let mut kv = KvClient::new(connection.clone());
-        let mut leases = LeaseClient::new(connection.clone());
-        leases.lease_grant(pb::LeaseGrantRequest { ttl: 500, id: 8 }).await.expect("granted");
+        let mut kv = connection.kv();
+        grant(&connection, 8, 500).await;
         for n in 0..40usize {
             put_leased(&kv, format!("m{:02}", n % 17), "v".repeat(n * 9), if n % 3 == 0 { 8 } else { 7 })
                 .await;
         }
         // A range deletion and a lease revocation, each of more keys than the target allows operations.
-        delete(&mut kv, "m02", "m09").await;
-        leases.lease_revoke(pb::LeaseRevokeRequest { id: 8 }).await.expect("revoked");
-        let op = |request| pb::RequestOp { request: Some(request) };
-        let txn =
-            vec![put_op("z", ""), op(Request::RequestDeleteRange(deletion("k00", ""))), put_op("a", "")];
-        kv.txn(pb::TxnRequest { success: txn, ..Default::default() }).await.expect("done");
-        kv.compact(pb::CompactionRequest { revision: 45, physical: true }).await.expect("compacted");
+        connection.delete("m02", "m09").await;
+        connection.revoke(8).await;
+        let txn = [put_op("z", ""), op(Request::RequestDeleteRange(deletion("k00", ""))), put_op("a", "")];
+        kv.txn(txn_of(txn)).await.expect("done");
+        connection.compact(45).await;
         let source = source(running);
         let now = std::future::ready(());
         let mirrored =
@@ -434,7 +415,7 @@ fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
         let there = Connection::new(address).await;
         assert_eq!(seen(there.clone()).await, seen(connection.clone()).await);
         let all = pb::LeaseLeasesRequest {};
-        let left = LeaseClient::new(there.clone()).lease_leases(all).await.expect("told").into_inner().leases;
+        let left = there.lease().lease_leases(all).await.expect("told").into_inner().leases;
         assert_eq!(left.iter().map(|lease| lease.id).collect::<Vec<_>>(), [7]);
 
         put(&there, "stray", "v").await;
@@ -451,8 +432,8 @@ fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
 #[test]
 fn two_revisions_are_compared_key_by_key() {
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut kv = KvClient::new(connection.clone());
+        let connection = running.connect().await;
+        let kv = connection.kv();
         // More keys than fit in one page.
         for n in 0..1200 {
             put(&kv, format!("a{n:04}"), "v").await;
@@ -461,9 +442,9 @@ fn two_revisions_are_compared_key_by_key() {
         for key in ["b/gone", "b/new again", "b/same", "b/written"] {
             from = put(&kv, key, "v").await;
         }
-        delete(&mut kv, "b/gone", "").await;
-        delete(&mut kv, "b/new again", "").await;
-        delete(&mut kv, "a0000", "a1150").await;
+        connection.delete("b/gone", "").await;
+        connection.delete("b/new again", "").await;
+        connection.delete("a0000", "a1150").await;
         for key in ["b/new", "b/new again", "b/written", "c"] {
             put(&kv, key, "v").await;
         }
@@ -496,13 +477,10 @@ fn two_revisions_are_compared_key_by_key() {
 fn a_watch_that_nobody_reads_holds_nothing_else_up() {
     served(async |running| {
         let client = Client::connect(&source(running)).await.expect("there");
-        let all = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
-        let create =
-            pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(all)) };
-        let asked = futures_util::stream::once(std::future::ready(create));
+        let asked = futures_util::stream::once(std::future::ready(watch_request(watch_of("k", ""))));
         let mut unread = client.watch().watch(asked).await.expect("watched").into_inner();
         unread.message().await.expect("created");
-        let kv = KvClient::new(Connection::new(running.client).await);
+        let kv = running.connect().await.kv();
         for _ in 0..8 {
             put(&kv, "k", "v".repeat(1 << 20)).await;
         }

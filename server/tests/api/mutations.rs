@@ -19,7 +19,7 @@ use server_member::serve::{Host, Keeper, Port, Start, Urgency, live};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::runtime::Runtime;
 
-use crate::common::kv::watch_request;
+use crate::common::kv::{op, txn_of, watch_request};
 use crate::common::{settings, soon};
 
 #[path = "../../../simtest/fuzz/mutate.rs"]
@@ -100,8 +100,7 @@ fn requests() -> Vec<(&'static str, Vec<u8>)> {
     let target_union = Some(pb::compare::TargetUnion::ModRevision(1));
     let compare =
         vec![pb::Compare { result: 1, target: 2, key: key.clone(), target_union, ..Default::default() }];
-    let op = |request| pb::RequestOp { request: Some(request) };
-    let inner = pb::TxnRequest { success: vec![op(Request::RequestPut(sample_put()))], ..Default::default() };
+    let inner = txn_of([op(Request::RequestPut(sample_put()))]);
     let (success, failure) =
         (vec![op(Request::RequestTxn(inner))], vec![op(Request::RequestRange(range.clone()))]);
     let create = pb::WatchCreateRequest {

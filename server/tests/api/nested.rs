@@ -5,11 +5,10 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use prost::Message as _;
 use prost::encoding::{self, WireType};
-use server_base::protocol::pb::etcdserverpb::{PutRequest, RangeRequest};
-use tonic::{Code, Request, Status};
+use server_base::protocol::pb::etcdserverpb::PutRequest;
+use tonic::{Code, Status};
 
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::{Connection, RawCodec, served, served_with, settings, soon};
+use crate::common::{Connection, served, served_with, settings};
 
 const DEPTH_MAX: usize = 128;
 const TOO_DEEP: &str = "keelson: txn request is nested more than 128 levels deep; flatten it";
@@ -32,12 +31,8 @@ fn nested(depth: usize, key: &str) -> Bytes {
 /// Sends a nested transaction over gRPC; returns whether its key exists afterwards, and the outcome.
 pub(crate) async fn over_grpc(address: SocketAddr, depth: usize) -> (bool, Result<(), Status>) {
     let (connection, key) = (Connection::new(address).await, format!("{address}/{depth}"));
-    let mut client = tonic::client::Grpc::new(connection.clone());
-    client.ready().await.expect("connected");
-    let path = http::uri::PathAndQuery::from_static("/etcdserverpb.KV/Txn");
-    let outcome = soon(client.unary(Request::new(nested(depth, &key)), path, RawCodec)).await;
-    let get = RangeRequest { key: key.into(), ..RangeRequest::default() };
-    let count = KvClient::new(connection).range(get).await.expect("get").into_inner().count;
+    let outcome = connection.unary("/etcdserverpb.KV/Txn", nested(depth, &key)).await;
+    let count = connection.read(&key, "").await.count;
     (count == 1, outcome.map(drop))
 }
 

@@ -2,8 +2,8 @@
 
 use server_base::protocol::pb::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
 
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::{Connection, page, served};
+use crate::common::scrape::Scrape;
+use crate::common::{page, served};
 
 #[test]
 fn pages_answer_as_etcds() {
@@ -116,14 +116,8 @@ fn metrics_have_etcds_names() {
         ] {
             assert!(page.text.lines().any(|line| line == want), "no line {want} in\n{}", page.text);
         }
-        let syncs = page
-            .text
-            .lines()
-            .find_map(|line| line.strip_prefix("etcd_disk_wal_fsync_duration_seconds_count "));
-        assert!(
-            syncs.expect("a count").parse::<u64>().expect("a number") > 0,
-            "the start has synced the log"
-        );
+        let syncs = Scrape::new(&page.text).value("etcd_disk_wal_fsync_duration_seconds_count");
+        assert!(syncs > 0.0, "the start has synced the log");
     });
 }
 
@@ -131,7 +125,7 @@ fn metrics_have_etcds_names() {
 fn alarms_show_in_health_and_only_corruption_in_readiness() {
     served(async |running| {
         running.until_healthy().await;
-        let mut maintenance = MaintenanceClient::new(Connection::new(running.client).await);
+        let mut maintenance = running.connect().await.maintenance();
         let mut set = async |alarm: AlarmType, action: AlarmAction| {
             let request = AlarmRequest { action: action.into(), alarm: alarm.into(), member_id: 0xd2 };
             maintenance.alarm(request).await.expect("done");

@@ -10,23 +10,19 @@ use raft::auth::{Accounts, RoleRecord};
 use raft::{GrantedLease, Identity, Import};
 use server_base::protocol::pb::etcdserverpb::{
     AuthRoleAddRequest, AuthRoleDeleteRequest, AuthUserAddRequest, LeaseGrantRequest, LeaseRevokeRequest,
-    PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchResponse, request_op,
+    PutRequest, WatchCreateRequest, WatchResponse, request_op,
 };
 use server_base::protocol::pb::v3lockpb::LockRequest;
 use tonic::{Code, Request, Streaming};
 
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
-use crate::common::clients::etcdserverpb::watch_client::WatchClient;
 use crate::common::clients::v3lockpb::lock_client::LockClient;
-use crate::common::kv::{next, watch_request};
+use crate::common::kv::{next, op, range, txn_of, watch_of, watch_request};
 use crate::common::{Connection, page, served, served_with, settings, soon, topology};
 
 #[test]
 fn names_of_new_users_and_roles_are_limited() {
     served(async |running| {
-        let mut auth = AuthClient::new(Connection::new(running.client).await);
+        let mut auth = running.connect().await.auth();
         let user = |bytes| AuthUserAddRequest {
             name: "u".repeat(bytes),
             password: "p".into(),
@@ -52,9 +48,9 @@ fn names_of_new_users_and_roles_are_limited() {
 #[test]
 fn a_long_client_version_does_not_become_a_label() {
     served(async |running| {
-        let mut kv = KvClient::new(Connection::new(running.client).await);
+        let mut kv = running.connect().await.kv();
         for bytes in [64, 65, 60_000] {
-            let mut request = Request::new(RangeRequest { key: "a".into(), ..Default::default() });
+            let mut request = Request::new(range("a", ""));
             request.metadata_mut().insert("client-api-version", "v".repeat(bytes).parse().expect("text"));
             kv.range(request).await.expect("served all the same");
         }
@@ -71,7 +67,7 @@ async fn watches(
     count: usize,
 ) -> Streaming<WatchResponse> {
     let request = watch_request(create);
-    let mut client = WatchClient::new(connection.clone());
+    let mut client = connection.watch();
     soon(client.watch(stream::repeat(request).take(count))).await.expect("opened").into_inner()
 }
 
@@ -89,30 +85,21 @@ fn fragments_stay_within_the_limit_as_encoded() {
             topology::allow_large_requests(&mut settings);
         }
         served_with(settings, dir, async |running| {
-            let connection = Connection::new(running.client).await;
-            let (mut kv, mut leases) =
-                (KvClient::new(connection.clone()), LeaseClient::new(connection.clone()));
+            let connection = running.connect().await;
+            let (mut kv, mut leases) = (connection.kv(), connection.lease());
             // The lease ID is negative, so that it has the longest encoding.
             let lease = -1;
             leases.lease_grant(LeaseGrantRequest { id: lease, ttl: 3600 }).await.expect("granted");
             let keys: Vec<Bytes> = (0..KEYS).map(|n| format!("k{n:05}").into()).collect();
             for keys in keys.chunks(1000) {
                 let put = |key: &Bytes| PutRequest { key: key.clone(), lease, ..Default::default() };
-                let op = |key| RequestOp { request: Some(request_op::Request::RequestPut(put(key))) };
-                let success = keys.iter().map(op).collect();
-                kv.txn(TxnRequest { success, ..Default::default() }).await.expect("written");
+                let puts = keys.iter().map(|key| op(request_op::Request::RequestPut(put(key))));
+                kv.txn(txn_of(puts)).await.expect("written");
             }
             let open = async |prev_kv, start_revision| {
-                let (key, range_end) = ("k".into(), "l".into());
-                let create = WatchCreateRequest {
-                    key,
-                    range_end,
-                    prev_kv,
-                    start_revision,
-                    fragment: true,
-                    ..Default::default()
-                };
-                let mut responses = watches(&Connection::new(running.client).await, create, 1).await;
+                let create =
+                    WatchCreateRequest { prev_kv, start_revision, fragment: true, ..watch_of("k", "l") };
+                let mut responses = watches(&running.connect().await, create, 1).await;
                 assert!(next(&mut responses).await.created);
                 responses
             };
@@ -143,7 +130,7 @@ fn fragments_stay_within_the_limit_as_encoded() {
 #[ignore = "a million watches take half a minute without optimization"]
 fn watches_are_limited_per_stream_and_per_connection() {
     served(async |running| {
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         let create = WatchCreateRequest { key: "a".into(), ..Default::default() };
         let mut streams = Vec::new();
         for (allowed, reason) in [(500_000, "this stream"), (500_000, "this stream"), (0, "this connection")]
@@ -155,7 +142,7 @@ fn watches_are_limited_per_stream_and_per_connection() {
             assert!(next(&mut responses).await.cancel_reason.contains(reason));
             streams.push(responses);
         }
-        let mut other = watches(&Connection::new(running.client).await, create, 1).await;
+        let mut other = watches(&running.connect().await, create, 1).await;
         assert!(!next(&mut other).await.canceled, "another connection has its own quota");
     });
 }
@@ -174,8 +161,8 @@ fn data_beyond_the_limits_opens_but_does_not_grow() {
     let import = Import::begin(disk, settings.engine.clone(), identity, 0, &granted, accounts);
     import.and_then(|it| it.finish(Default::default())).expect("imported");
     served_with(settings, dir, async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut leases = LeaseClient::new(connection.clone());
+        let connection = running.connect().await;
+        let mut leases = connection.lease();
         let grant = LeaseGrantRequest { id: 0, ttl: 3600 };
         for id in [1, 2] {
             let rejected = leases.lease_grant(grant).await.expect_err("at or above the limit");
@@ -185,6 +172,6 @@ fn data_beyond_the_limits_opens_but_does_not_grow() {
         leases.lease_grant(grant).await.expect("there is room for one");
         let lock = LockClient::new(connection.clone()).lock(LockRequest { name: "l".into(), lease: 0 }).await;
         assert_eq!(lock.expect_err("it needs a lease").code(), Code::ResourceExhausted);
-        AuthClient::new(connection).role_delete(AuthRoleDeleteRequest { role }).await.expect("deleted");
+        connection.auth().role_delete(AuthRoleDeleteRequest { role }).await.expect("deleted");
     });
 }

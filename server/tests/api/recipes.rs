@@ -7,9 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use server_base::protocol::pb::etcdserverpb::{
-    CompactionRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest,
-};
+use server_base::protocol::pb::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest};
 use server_base::protocol::pb::v3electionpb::{
     CampaignRequest, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ResignRequest,
 };
@@ -18,12 +16,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::v3electionpb::election_client::ElectionClient;
 use crate::common::clients::v3lockpb::lock_client::LockClient;
-use crate::common::kv::grant;
-use crate::common::{Connection, served, soon};
+use crate::common::kv::{grant, put, range};
+use crate::common::{Connection, served, soon, until};
 
 /// A client for the lock, election and lease services of one server.
 #[derive(Clone)]
@@ -46,11 +42,6 @@ impl RecipeClient {
         grant(&self.connection, id, ttl).await;
     }
 
-    async fn revoke(&self, id: i64) {
-        let revoke = LeaseRevokeRequest { id };
-        soon(LeaseClient::new(self.connection.clone()).lease_revoke(revoke)).await.expect("revoked");
-    }
-
     /// Acquires a lock, and returns its key.
     async fn lock(&self, name: &'static str, lease: i64) -> Locked {
         let request = LockRequest { name: name.into(), lease };
@@ -71,19 +62,9 @@ impl RecipeClient {
     }
 
     async fn until_count(&self, name: &str, want: i64) {
-        let range = RangeRequest {
-            key: format!("{name}/").into(),
-            range_end: format!("{name}0").into(),
-            count_only: true,
-            ..RangeRequest::default()
-        };
-        soon(async {
-            let mut kv = KvClient::new(self.connection.clone());
-            while kv.range(range.clone()).await.expect("read").into_inner().count != want {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        })
-        .await;
+        let count = RangeRequest { count_only: true, ..range(&format!("{name}/"), &format!("{name}0")) };
+        let mut kv = self.connection.kv();
+        until(async || kv.range(count.clone()).await.expect("read").into_inner().count == want).await;
     }
 
     async fn campaign(
@@ -177,7 +158,7 @@ async fn keys(address: SocketAddr) {
     let lease = std::str::from_utf8(&key).expect("text").strip_prefix("c/").expect("its name");
     let id = i64::from_str_radix(lease, 16).expect("a lease");
     let request = LeaseTimeToLiveRequest { id, keys: true };
-    let lease = soon(LeaseClient::new(recipes.connection.clone()).lease_time_to_live(request)).await;
+    let lease = soon(recipes.connection.lease().lease_time_to_live(request)).await;
     let lease = lease.expect("told").into_inner();
     assert_eq!((lease.granted_ttl, &lease.keys[..]), (60, &[key][..]), "who has no lease gets one");
 }
@@ -220,7 +201,7 @@ async fn departures(address: SocketAddr) {
     // Nobody keeps the first lease alive.
     let held = soon(second).await.expect("no panic").expect("the holder died");
     assert_eq!(held, "l/2");
-    recipes.revoke(3).await;
+    recipes.connection.revoke(3).await;
     fourth.abort();
     recipes.until_count("l", 1).await;
     let fifth = recipes.wait_for("l", 5, 2).await;
@@ -261,7 +242,7 @@ async fn elections(address: SocketAddr) {
         }
     }
     // The leader loses its lease.
-    recipes.revoke(2).await;
+    recipes.connection.revoke(2).await;
     recipes.campaign("e", 3, "three").await.expect("elected");
     assert_eq!(told(&mut before).await, ("e/3".into(), "three".into()));
 }
@@ -299,11 +280,7 @@ fn nobody_loses_a_place_to_a_compaction() {
         let held = recipes.lock("l", 1).await.expect("free");
         let second = recipes.wait_for("l", 2, 2).await;
         let third = recipes.wait_for("l", 3, 3).await;
-        let mut kv = KvClient::new(recipes.connection.clone());
-        let put = PutRequest { key: "x".into(), ..Default::default() };
-        let revision =
-            soon(kv.put(put)).await.expect("written").into_inner().header.expect("a header").revision;
-        soon(kv.compact(CompactionRequest { revision, physical: true })).await.expect("compacted");
+        recipes.connection.compact(soon(put(&recipes.connection, "x", "")).await).await;
         recipes.unlock(held).await.expect("released");
         recipes.unlock(soon(second).await.expect("no panic").expect("its turn")).await.expect("released");
         assert_eq!(soon(third).await.expect("no panic").expect("its turn"), "l/3");
@@ -321,7 +298,7 @@ fn nobody_leads_without_a_key() {
         let candidate = recipes.clone();
         let second = tokio::spawn(async move { candidate.campaign("e", 2, "two").await });
         recipes.until_count("e", 2).await;
-        recipes.revoke(2).await;
+        recipes.connection.revoke(2).await;
         recipes.resign(Some(leader)).await.expect("resigned");
         // etcd would report this candidate as elected.
         let answer = soon(second).await.expect("no panic");

@@ -5,24 +5,22 @@ use server_base::protocol::pb::etcdserverpb as pb;
 use server_base::protocol::pb::mvccpb::KeyValue;
 use sha2::{Digest as _, Sha256};
 
-use crate::common::bolt::{PAGE_BYTES, items, number, saved, seen};
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::kv::{grant, put_request};
-use crate::common::{Connection, served, served_with, settings, soon};
+use crate::common::auth::add_user;
+use crate::common::bolt::{PAGE_BYTES, bucket, buckets, number, saved, seen};
+use crate::common::kv::{grant, put, put_leased, put_request};
+use crate::common::{served, served_with, settings, soon};
 
 #[test]
 fn a_copy_is_whole_and_of_one_moment() {
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut kv = KvClient::new(connection.clone());
+        let connection = running.connect().await;
+        let mut kv = connection.kv();
         let put = |n: usize, len| put_request(format!("k{:03}", n % 300), "v".repeat(len));
         for n in 0..900 {
             kv.put(put(n, n * 3)).await.expect("put");
         }
         kv.compact(pb::CompactionRequest { revision: 500, physical: false }).await.expect("compact");
-        let asked = MaintenanceClient::new(connection).snapshot(pb::SnapshotRequest {}).await;
+        let asked = connection.maintenance().snapshot(pb::SnapshotRequest {}).await;
         let mut told = asked.expect("taken").into_inner();
         let mut file = soon(told.message()).await.expect("told").expect("it begins");
         let len = file.blob.len() as u64 + file.remaining_bytes;
@@ -43,9 +41,9 @@ fn a_copy_is_whole_and_of_one_moment() {
         assert_eq!((&sum.blob[..], sum.remaining_bytes), (&Sha256::digest(&bytes)[..], 0));
         assert!(soon(told.message()).await.expect("told").is_none(), "nothing after the sum");
 
-        let mut buckets = Vec::new();
-        items(&bytes, number(&bytes, 16 + 16, 8), &mut buckets);
-        let names: Vec<_> = buckets.iter().map(|(name, _)| String::from_utf8_lossy(name)).collect();
+        let names = Vec::from_iter(
+            buckets(&bytes).into_iter().map(|(name, _)| String::from_utf8(name).expect("text")),
+        );
         let all = [
             "alarm",
             "auth",
@@ -59,8 +57,7 @@ fn a_copy_is_whole_and_of_one_moment() {
             "meta",
         ];
         assert_eq!(names, all);
-        let mut changes = Vec::new();
-        items(&bytes, number(&buckets[5].1, 0, 8), &mut changes);
+        let changes = bucket(&bytes, "key");
         let revisions: Vec<_> = changes
             .iter()
             .map(|(key, _)| number(&key[4..8].iter().rev().copied().collect::<Vec<_>>(), 0, 4))
@@ -76,22 +73,14 @@ fn a_copy_is_whole_and_of_one_moment() {
 #[test]
 fn long_user_names_block_neither_snapshots_nor_hashes() {
     served(async |running| {
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         let names = ["a", "b"].map(|letter| letter.repeat(2100));
-        for name in names.clone() {
-            let request =
-                pb::AuthUserAddRequest { name, password: "password".to_owned(), ..Default::default() };
-            AuthClient::new(connection.clone()).user_add(request).await.expect("added");
+        for name in &names {
+            add_user(&connection, name, Some("password")).await;
         }
-        let file = saved(connection.clone()).await;
-        let (mut buckets, mut users) = (Vec::new(), Vec::new());
-        items(&file, number(&file, 16 + 16, 8), &mut buckets);
-        let (_, bucket) = buckets.iter().find(|(name, _)| name == b"authUsers").expect("a bucket of users");
-        items(&file, number(bucket, 0, 8), &mut users);
+        let users = bucket(&saved(connection.clone()).await, "authUsers");
         assert!(users.into_iter().map(|(name, _)| name).eq(names.map(String::into_bytes)));
-        soon(MaintenanceClient::new(connection).hash_kv(pb::HashKvRequest { revision: 0 }))
-            .await
-            .expect("hashed");
+        connection.hash(0).await;
     });
 }
 
@@ -99,23 +88,17 @@ fn long_user_names_block_neither_snapshots_nor_hashes() {
 fn example() -> (Vec<u8>, Vec<String>) {
     let mut example = None;
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        let mut kv = KvClient::new(connection.clone());
+        let connection = running.connect().await;
         grant(&connection, 7, 1000).await;
         for n in 0..60usize {
             let key = format!("k{:02}", n % 13);
             if n % 7 == 6 {
-                let delete = pb::DeleteRangeRequest { key: key.into(), ..Default::default() };
-                kv.delete_range(delete).await.expect("deleted");
+                connection.delete(&key, "").await;
                 continue;
             }
-            let lease = if n % 5 == 0 { 7 } else { 0 };
-            let value = vec![b'v'; n * 9].into();
-            kv.put(pb::PutRequest { key: key.into(), value, lease, ..Default::default() })
-                .await
-                .expect("put");
+            put_leased(&connection, key, "v".repeat(n * 9), if n % 5 == 0 { 7 } else { 0 }).await;
         }
-        kv.compact(pb::CompactionRequest { revision: 25, physical: true }).await.expect("compact");
+        connection.compact(25).await;
         example = Some((saved(connection.clone()).await, seen(connection).await));
     });
     example.expect("just made")
@@ -132,13 +115,11 @@ fn a_copy_becomes_the_same_store() {
         import::run(&file, &settings(dir.path()), Default::default(), &mut |_| ()).expect("imported");
     assert_eq!(imported.leases, 1);
     served_with(settings(dir.path()), dir, async |running| {
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         assert_eq!(seen(connection.clone()).await, before);
-        let put = pb::PutRequest { key: "new".into(), ..Default::default() };
-        let header = KvClient::new(connection).put(put).await.expect("put").into_inner().header;
-        assert_eq!(header.expect("a header").revision, imported.revision + 1, "it goes on");
+        assert_eq!(put(&connection, "new", "").await, imported.revision + 1, "it goes on");
         running.restart().await;
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         assert_eq!(seen(connection).await[1..4], before[1..4], "also after a restart");
     });
 }

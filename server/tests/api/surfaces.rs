@@ -3,10 +3,9 @@
 use bytes::Bytes;
 use server_base::config::{Allowed, ListenUrl};
 use server_base::protocol::pb::etcdserverpb::PutRequest;
-use server_base::settings::Access;
+use server_base::settings::{Access, Settings};
 
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::{Connection, Page, page_with, served_with, settings};
+use crate::common::{Connection, Page, page, page_with, served_as, served_with, settings};
 
 #[test]
 fn a_port_for_pages_takes_them_away_from_the_grpc_port() {
@@ -20,14 +19,14 @@ fn a_port_for_pages_takes_them_away_from_the_grpc_port() {
         // The first TCP address is now the HTTP listener's.
         let pages = running.client;
         let stream = tokio::net::UnixStream::connect(&socket).await.expect("the socket is there");
-        let mut kv = KvClient::new(Connection::over(stream).await);
+        let mut kv = Connection::over(stream).await.kv();
         let put = PutRequest { key: Bytes::from("a"), ..Default::default() };
         kv.put(put).await.expect("gRPC over a Unix socket");
 
         let stream = tokio::net::UnixStream::connect(&socket).await.expect("the socket is there");
         let refused = page_with(stream, "GET", "/health", &[]).await;
         assert_eq!(refused.status, 415, "no pages on the gRPC port: {refused:?}");
-        assert_eq!(crate::common::page(pages, "GET", "/health").await.status, 200, "they have their own");
+        assert_eq!(page(pages, "GET", "/health").await.status, 200, "they have their own");
         let grpc = [("content-type", "application/grpc")];
         let stream = tokio::net::TcpStream::connect(pages).await.expect("it listens");
         let lost = page_with(stream, "POST", "/etcdserverpb.KV/Range", &grpc).await;
@@ -37,13 +36,13 @@ fn a_port_for_pages_takes_them_away_from_the_grpc_port() {
 
 #[test]
 fn only_known_hosts_and_origins_are_answered() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let mut settings = settings(dir.path());
-    settings.listen.access = Access {
-        hosts: Allowed::Only(vec!["good".to_owned()]),
-        origins: Allowed::Only(vec!["http://here".to_owned()]),
+    let adjust = |settings: &mut Settings| {
+        settings.listen.access = Access {
+            hosts: Allowed::Only(vec!["good".to_owned()]),
+            origins: Allowed::Only(vec!["http://here".to_owned()]),
+        }
     };
-    served_with(settings, dir, async |running| {
+    served_as(adjust, async |running| {
         running.until_healthy().await;
         let ask = async |method: &'static str, host: &'static str, origin: &'static str| -> Page {
             let stream = tokio::net::TcpStream::connect(running.client).await.expect("it listens");
@@ -63,7 +62,7 @@ fn only_known_hosts_and_origins_are_answered() {
         let refused = ask("GET", "bad:1", "http://here").await.text;
         assert!(refused.contains(r#"etcd --host-whitelist "bad""#), "{refused}");
         assert_eq!(
-            crate::common::page(running.metrics, "GET", "/health").await.status,
+            page(running.metrics, "GET", "/health").await.status,
             200,
             "metrics have no host allow-list"
         );

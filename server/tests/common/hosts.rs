@@ -16,9 +16,7 @@ use server_base::config::{Invocation, load};
 use server_base::protocol::pb::etcdserverpb as pb;
 use server_base::settings::Settings;
 
-use super::clients::etcdserverpb::cluster_client::ClusterClient;
-use super::clients::etcdserverpb::kv_client::KvClient;
-use super::kv::try_put;
+use super::kv::{range, try_put};
 use super::program::{Lines, READY, Running, keelson, port};
 use super::{Connection, eventually, page, topology};
 
@@ -166,7 +164,7 @@ impl Hosts {
     pub async fn announce_through(&self, via: usize, n: usize) {
         let request = pb::MemberAddRequest { peer_ur_ls: vec![self.peer_url(n)], is_learner: false };
         let add = async || {
-            let mut cluster = ClusterClient::new(self.connect(via).await);
+            let mut cluster = self.connect(via).await.cluster();
             let is_added = cluster.member_add(request.clone()).await.is_ok() || self.members(via).await > n;
             is_added.then_some(())
         };
@@ -177,10 +175,8 @@ impl Hosts {
     pub async fn add(&mut self, n: usize) {
         self.announce(n).await;
         self.start(n, n + 1, "--initial-cluster-state=existing");
-        eventually("a vote", async || {
-            (page(self.address(n), "GET", "/readyz").await.status == 200).then_some(())
-        })
-        .await;
+        let is_ready = async || (page(self.address(n), "GET", "/readyz").await.status == 200).then_some(());
+        eventually("a vote", is_ready).await;
     }
 
     /// Stops a member cleanly, and returns its unread log.
@@ -199,6 +195,12 @@ impl Hosts {
         self.running[n] = None;
     }
 
+    /// Kills a member, and deletes its data.
+    pub fn lose(&mut self, n: usize) {
+        self.kill(n);
+        std::fs::remove_dir_all(self.dir(n)).unwrap();
+    }
+
     pub fn signal(&self, n: usize, signal: &str) {
         self.running[n].as_ref().unwrap().0.signal(signal);
     }
@@ -215,15 +217,13 @@ impl Hosts {
 
     /// Retries a linearizable read until it succeeds.
     pub async fn get(&self, n: usize, key: &str) -> Option<String> {
-        let get = pb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
         let response =
-            eventually("a get", async || KvClient::new(self.connect(n).await).range(get.clone()).await.ok());
+            eventually("a get", async || self.connect(n).await.kv().range(range(key, "")).await.ok());
         response.await.into_inner().kvs.pop().map(|pair| String::from_utf8(pair.value.to_vec()).unwrap())
     }
 
     pub async fn compact(&self, n: usize, revision: i64) {
-        let compact = pb::CompactionRequest { revision, physical: true };
-        KvClient::new(self.connect(n).await).compact(compact).await.unwrap();
+        self.connect(n).await.compact(revision).await;
     }
 
     /// Writes and compacts several segments of log.
@@ -257,7 +257,7 @@ impl Hosts {
     /// The number of members that member `n` lists.
     pub async fn members(&self, n: usize) -> usize {
         let request = pb::MemberListRequest { linearizable: true };
-        let list = async || ClusterClient::new(self.connect(n).await).member_list(request).await.ok();
+        let list = async || self.connect(n).await.cluster().member_list(request).await.ok();
         eventually("the members", list).await.into_inner().members.len()
     }
 

@@ -9,8 +9,6 @@ use tonic::transport::Channel;
 use tonic::{Response, Result, Streaming};
 
 use super::clients::etcdserverpb::kv_client::KvClient;
-use super::clients::etcdserverpb::lease_client::LeaseClient;
-use super::clients::etcdserverpb::watch_client::WatchClient;
 use super::{Connection, soon};
 
 pub fn put_request(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> PutRequest {
@@ -24,6 +22,11 @@ pub fn put_op(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> RequestOp {
 
 pub fn op(request: request_op::Request) -> RequestOp {
     RequestOp { request: Some(request) }
+}
+
+/// A transaction without comparisons.
+pub fn txn_of(ops: impl IntoIterator<Item = RequestOp>) -> pb::TxnRequest {
+    pb::TxnRequest { success: ops.into_iter().collect(), ..Default::default() }
 }
 
 pub fn range(key: &str, range_end: &str) -> pb::RangeRequest {
@@ -56,7 +59,7 @@ pub async fn open_watch(
     create: pb::WatchCreateRequest,
 ) -> Streaming<pb::WatchResponse> {
     let requests = stream::iter([watch_request(create)]).chain(stream::pending());
-    let mut client = WatchClient::new(connection.clone()).max_decoding_message_size(usize::MAX);
+    let mut client = connection.watch().max_decoding_message_size(usize::MAX);
     let mut responses = soon(client.watch(requests)).await.expect("a stream").into_inner();
     assert!(next(&mut responses).await.created);
     responses
@@ -69,7 +72,7 @@ pub async fn next<T>(responses: &mut Streaming<T>) -> T {
 
 pub async fn grant(connection: &Connection, id: i64, ttl: i64) {
     let request = pb::LeaseGrantRequest { id, ttl };
-    soon(LeaseClient::new(connection.clone()).lease_grant(request)).await.expect("granted");
+    soon(connection.lease().lease_grant(request)).await.expect("granted");
 }
 
 /// Sends a put that must succeed, and returns its revision.

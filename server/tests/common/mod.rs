@@ -6,17 +6,19 @@
 pub mod auth;
 pub mod authority;
 pub mod bolt;
+mod calls;
 pub mod hosts;
 pub mod kv;
 mod ports;
 pub mod program;
 pub mod scrape;
+pub mod single;
 pub mod surroundings;
 pub mod topology;
 pub mod wal;
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -116,8 +118,15 @@ pub struct Running {
 /// Runs `test` against a server on a new directory, and checks that the server then stops cleanly. The test's
 /// runtime is dropped first, which closes its clients.
 pub fn served(test: impl AsyncFnOnce(&mut Running)) {
+    served_as(|_| (), test);
+}
+
+/// As [`served`], with settings that `adjust` has changed.
+pub fn served_as(adjust: impl FnOnce(&mut Settings), test: impl AsyncFnOnce(&mut Running)) {
     let dir = tempfile::tempdir().expect("a directory");
-    served_with(settings(dir.path()), dir, test);
+    let mut settings = settings(dir.path());
+    adjust(&mut settings);
+    served_with(settings, dir, test);
 }
 
 /// As [`served`], with `settings`, whose data is in `dir`.
@@ -131,12 +140,18 @@ pub fn served_with(settings: Settings, dir: tempfile::TempDir, test: impl AsyncF
     }
 }
 
-fn end(server: Server) {
+/// Stops a server, and panics unless it stops cleanly.
+pub fn end(server: Server) {
     server.stop();
     server.wait().expect("it ends well");
 }
 
 impl Running {
+    /// Opens a new connection to the client listener.
+    pub async fn connect(&self) -> Connection {
+        Connection::new(self.client).await
+    }
+
     /// Waits until `/health` succeeds. A member of a replica set serves before its groups have leaders, and
     /// is unhealthy until then.
     pub async fn until_healthy(&self) {
@@ -274,19 +289,28 @@ pub async fn page_with(
     headers: &[(&str, &str)],
 ) -> Page {
     use http_body_util::{BodyExt as _, Empty};
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.expect("it speaks HTTP/1");
-    tokio::spawn(connection);
-    let request = http::Request::builder().method(method).uri(path);
-    let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-    let request = request.body(Empty::<Bytes>::new()).expect("a request");
-    let response = sender.send_request(request).await.expect("an answer");
-    let (parts, body) = response.into_parts();
+    let (parts, body) = exchange(stream, method, path, headers, Empty::new()).await.into_parts();
     let text = body.collect().await.expect("a body").to_bytes();
     Page {
         status: parts.status.as_u16(),
         headers: parts.headers,
         text: String::from_utf8(text.to_vec()).expect("text"),
     }
+}
+
+/// Sends an HTTP/1.1 request over `stream`, and returns the response with its body unread.
+pub async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: impl http_body::Body<Data = Bytes, Error = std::convert::Infallible> + Send + Unpin + 'static,
+) -> http::Response<Incoming> {
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.expect("it speaks HTTP/1");
+    tokio::spawn(connection);
+    let request = http::Request::builder().method(method).uri(path);
+    let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+    sender.send_request(request.body(body).expect("a request")).await.expect("a response")
 }
 
 /// A runtime on the current thread.
@@ -320,17 +344,39 @@ pub async fn until(mut holds: impl AsyncFnMut() -> bool) {
     .await;
 }
 
+/// Retries `attempt` until it succeeds. Panics with its last error once `limit` has passed.
+pub async fn within<T, E: std::fmt::Display>(
+    limit: Duration,
+    mut attempt: impl AsyncFnMut() -> Result<T, E>,
+) -> T {
+    let deadline = Instant::now() + limit;
+    loop {
+        match attempt().await {
+            Ok(done) => return done,
+            Err(error) => assert!(Instant::now() < deadline, "after {limit:?}: {error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
 /// Retries `attempt` for a minute, to outlast elections and repairs.
 pub async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
     const DEADLINE: Duration = Duration::from_secs(60);
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        if let Ok(Some(done)) = tokio::time::timeout(DEADLINE, attempt()).await {
-            return done;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let attempt = async || {
+        let done = tokio::time::timeout(DEADLINE, attempt()).await.ok().flatten();
+        done.ok_or_else(|| format!("timed out waiting for {what}"))
+    };
+    within(DEADLINE, attempt).await
+}
+
+/// The address of a port on 127.0.0.1.
+pub fn local(port: u16) -> SocketAddr {
+    ([127, 0, 0, 1], port).into()
+}
+
+/// The entries of a directory.
+pub fn paths(dir: impl AsRef<Path>) -> Vec<PathBuf> {
+    std::fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("an entry").path()).collect()
 }
 
 /// This process's resident memory. The allocator's free memory is released first, because it varies by 80 MiB

@@ -34,6 +34,22 @@ pub fn outcome(output: std::io::Result<Output>) -> (bool, String) {
     (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
 }
 
+/// Runs a command that must succeed, and returns its stdout.
+#[track_caller]
+pub fn succeeds(command: &mut Command) -> String {
+    let output = command.output().expect("it runs");
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+/// Runs a command that must fail with `want` in its stderr.
+#[track_caller]
+pub fn fails(command: &mut Command, want: &str) {
+    let output = command.output().expect("it runs");
+    let is_wanted = String::from_utf8_lossy(&output.stderr).contains(want);
+    assert!(!output.status.success() && is_wanted, "{want}: {command:?}: {output:?}");
+}
+
 /// Runs a subcommand against `endpoint`. Returns its stdout if it succeeds, and else its stderr.
 pub fn run_at(endpoint: SocketAddr, words: &[&str]) -> Result<String, String> {
     let output = keelson(&[]).args(words).arg(format!("--endpoints={endpoint}")).output().expect("it runs");

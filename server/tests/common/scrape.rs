@@ -7,11 +7,6 @@ use bytes::Bytes;
 use server_base::protocol::pb::etcdserverpb::{self as pb, watch_request};
 use tokio_stream::StreamExt as _;
 
-use super::clients::etcdserverpb::cluster_client::ClusterClient;
-use super::clients::etcdserverpb::kv_client::KvClient;
-use super::clients::etcdserverpb::lease_client::LeaseClient;
-use super::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use super::clients::etcdserverpb::watch_client::WatchClient;
 use super::{Connection, page, soon};
 
 /// One sample of `/metrics`.
@@ -29,7 +24,18 @@ pub struct Scrape {
     pub types: BTreeMap<String, String>,
 }
 
+/// The value of a series that must exist. `series` is its name with all labels, as the member prints it.
+pub async fn metric(address: SocketAddr, series: &str) -> f64 {
+    let text = page(address, "GET", "/metrics").await.text;
+    let value = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+    value.expect(series).parse().expect("a number")
+}
+
 impl Scrape {
+    pub async fn of(address: SocketAddr) -> Scrape {
+        Scrape::new(&page(address, "GET", "/metrics").await.text)
+    }
+
     pub fn new(text: &str) -> Scrape {
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
         let series = text.lines().filter(|line| !line.starts_with('#')).map(|line| {
@@ -100,7 +106,7 @@ fn pairs(labels: &str) -> BTreeMap<String, String> {
 /// Sends a mix of gRPC and HTTP requests, so that the member's metrics have samples.
 pub async fn traffic(client: SocketAddr, pages: SocketAddr) {
     let connection = Connection::new(client).await;
-    let mut kv = KvClient::new(connection.clone());
+    let mut kv = connection.kv();
     let key = Bytes::from("k");
     let put = pb::PutRequest { key: key.clone(), value: Bytes::from("v"), ..Default::default() };
     for _ in 0..3 {
@@ -114,7 +120,7 @@ pub async fn traffic(client: SocketAddr, pages: SocketAddr) {
     kv.delete_range(pb::DeleteRangeRequest { key: key.clone(), ..Default::default() }).await.expect("done");
     kv.compact(pb::CompactionRequest { revision: 3, physical: true }).await.expect("compacted");
 
-    let mut lease = LeaseClient::new(connection.clone());
+    let mut lease = connection.lease();
     let granted = lease.lease_grant(pb::LeaseGrantRequest { ttl: 60, id: 0 }).await.expect("granted");
     let id = granted.into_inner().id;
     let renewals = tokio_stream::iter([pb::LeaseKeepAliveRequest { id }]).chain(tokio_stream::pending());
@@ -125,14 +131,13 @@ pub async fn traffic(client: SocketAddr, pages: SocketAddr) {
     let create = pb::WatchCreateRequest { key, start_revision: 5, ..Default::default() };
     let create = pb::WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
     let requests = tokio_stream::iter([create]).chain(tokio_stream::pending());
-    let mut watched = WatchClient::new(connection.clone()).watch(requests).await.expect("begun").into_inner();
+    let mut watched = connection.watch().watch(requests).await.expect("begun").into_inner();
     for what in ["created", "an event"] {
         soon(watched.message()).await.expect(what);
     }
 
-    let mut maintenance = MaintenanceClient::new(connection.clone());
-    maintenance.defragment(pb::DefragmentRequest {}).await.expect("done");
-    ClusterClient::new(connection).member_list(pb::MemberListRequest::default()).await.expect("listed");
+    connection.defragment().await;
+    connection.cluster().member_list(pb::MemberListRequest::default()).await.expect("listed");
     for path in ["/health", "/livez", "/readyz", "/metrics"] {
         assert_eq!(page(pages, "GET", path).await.status, 200, "{path}");
     }

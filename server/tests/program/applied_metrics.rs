@@ -5,7 +5,7 @@ use server_base::protocol::pb::etcdserverpb::{CompactionRequest, LeaseGrantReque
 use crate::common::hosts::Hosts;
 use crate::common::kv::put_leased;
 use crate::common::scrape::Scrape;
-use crate::common::{connect, page, soon, until};
+use crate::common::{connect, soon, until};
 
 #[tokio::test]
 async fn every_member_counts_writes_leases_and_compactions() {
@@ -16,7 +16,7 @@ async fn every_member_counts_writes_leases_and_compactions() {
     soon(client.lease().lease_revoke(LeaseRevokeRequest { id: 7 })).await.expect("revoked");
     soon(client.kv().compact(CompactionRequest { revision: 3, physical: false })).await.expect("compacted");
     for n in 0..3 {
-        let scrape = async || Scrape::new(&page(members.address(n), "GET", "/metrics").await.text);
+        let scrape = async || Scrape::of(members.address(n)).await;
         until(async || scrape().await.value("etcd_debugging_mvcc_db_compaction_last") > 1.7e9).await;
         for (name, want) in [
             ("etcd_mvcc_put_total", 1.0),

@@ -3,22 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use server_base::protocol::pb::etcdserverpb::{
-    AuthenticateRequest, MemberAddRequest, MemberListRequest, MemberRemoveRequest,
-};
+use server_base::protocol::pb::etcdserverpb::{MemberAddRequest, MemberRemoveRequest};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::common::auth::enable_auth;
+use crate::common::auth::{authenticate, enable_auth, with_token};
 use crate::common::authority::Authority;
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::{put, range, try_put};
 use crate::common::program::{Lines, READY, Running, keelson, port};
 use crate::common::scrape::Scrape;
-use crate::common::{page, soon, until};
+use crate::common::{soon, until};
 use crate::peer_tls::peer_files;
 
 /// With `--raft-groups=3` and these boundaries, one key for each group.
@@ -88,10 +83,7 @@ impl Cluster {
         for n in 0..self.listed {
             self.until_ready(n).await;
         }
-        let list = MemberListRequest { linearizable: true };
-        let list =
-            soon(ClusterClient::new(self.hosts.connect(0).await).member_list(list)).await.expect("listed");
-        let members = list.into_inner().members;
+        let members = self.hosts.connect(0).await.members().await;
         assert_eq!(
             members.iter().map(|member| member.is_learner).collect::<Vec<_>>(),
             vec![false; self.listed]
@@ -107,7 +99,7 @@ impl Cluster {
     }
 
     async fn count(&self, n: usize) -> Result<i64, tonic::Status> {
-        Ok(soon(KvClient::new(self.hosts.connect(n).await).range(range("a", "z"))).await?.into_inner().count)
+        Ok(soon(self.hosts.connect(n).await.kv().range(range("a", "z"))).await?.into_inner().count)
     }
 
     async fn assert_all_have_the_keys(&self) {
@@ -160,7 +152,7 @@ async fn no_write_is_accepted_while_only_the_founder_votes() {
 
     // A cluster that has formed may shrink, although its flags still list three.
     for name in ["m2", "m1"] {
-        let mut client = ClusterClient::new(cluster.hosts.connect(0).await);
+        let mut client = cluster.hosts.connect(0).await.cluster();
         until(async || client.member_remove(MemberRemoveRequest { id: members[name] }).await.is_ok()).await;
     }
     drop((others, founder));
@@ -185,14 +177,10 @@ async fn with_authentication_an_unlisted_member_needs_a_certificate_or_consent()
         if !has_certificates {
             second.1.find("authentication is on");
             assert!(!cluster.hosts.dir(1).join("IDENTITY").exists());
-            let (connection, root) = (cluster.hosts.connect(0).await, || "root".to_owned());
-            let login = AuthenticateRequest { name: root(), password: root() };
-            let login =
-                soon(AuthClient::new(connection.clone()).authenticate(login)).await.expect("logged in");
-            let peer_ur_ls = vec![cluster.hosts.peer_url(1)];
-            let mut add = tonic::Request::new(MemberAddRequest { peer_ur_ls, is_learner: true });
-            add.metadata_mut().insert("token", login.into_inner().token.parse().expect("text"));
-            soon(ClusterClient::new(connection).member_add(add)).await.expect("added");
+            let connection = cluster.hosts.connect(0).await;
+            let token = authenticate(&connection, "root", "root").await.expect("logged in");
+            let add = MemberAddRequest { peer_ur_ls: vec![cluster.hosts.peer_url(1)], is_learner: true };
+            soon(connection.cluster().member_add(with_token(&*token, add))).await.expect("added");
         }
         cluster.until_ready(1).await;
     }
@@ -298,7 +286,7 @@ async fn two_sets_are_founded_and_lost_members_rejoin_their_own() {
     for n in 0..6 {
         let name = format!("m{n}");
         assert_eq!(before[&name] != after[&name], [1, 3].contains(&n), "whether {name} is new");
-        let metrics = Scrape::new(&page(cluster.hosts.address(n), "GET", "/metrics").await.text);
+        let metrics = Scrape::of(cluster.hosts.address(n)).await;
         assert_eq!(metrics.value("keelson_set_id"), f64::from(n >= 3), "{name}");
     }
     cluster.assert_all_have_the_keys().await;

@@ -11,14 +11,15 @@ use server_base::protocol::pb::etcdserverpb as pb;
 
 use crate::backups::expect;
 use crate::common::kv::put;
-use crate::common::program::{Running, keelson, member, port};
+use crate::common::program::{Running, keelson, member, port, succeeds};
+use crate::common::scrape::Scrape;
 use crate::common::surroundings::with_open_files;
-use crate::common::{connect, page, served_with, settings, soon, until};
+use crate::common::{connect, local, page, served_with, settings, soon, until};
 use crate::encrypted_backups::{Place, hash};
 
 /// Starts a single member on `data` in `place`.
 fn start(place: &Place, flags: &[&str]) -> (Running, SocketAddr) {
-    let address = SocketAddr::from(([127, 0, 0, 1], port()));
+    let address = local(port());
     (Running::ready(keelson(&member(&place.path("."), address.port(), port())).args(flags)).0, address)
 }
 
@@ -52,7 +53,7 @@ async fn corruption_fails_a_backup_exactly_if_a_restore_needs_the_data() {
         let backup = format!("backup --endpoints {address} --to {to} {public}");
         soon(put(&client, "/secrets/first", "v")).await;
         for _ in 0..if is_needed { 2 } else { 0 } {
-            expect(place.run(&backup), Ok("to 2,"));
+            place.check(&backup, Ok("to 2,"));
         }
         for marker in ["COMPACTED", "RETAINED"] {
             soon(put(&client, "/secrets/k", marker.to_owned() + &"v".repeat(marker.len() * 20))).await;
@@ -61,22 +62,22 @@ async fn corruption_fails_a_backup_exactly_if_a_restore_needs_the_data() {
         soon(client.kv().compact(pb::CompactionRequest { revision: 5, physical: false })).await.unwrap();
         if !is_needed {
             rot(&place, "COMPACTED");
-            expect(place.run(&backup), Ok("No restore needs that data"));
-            expect(place.run(&format!("check {to} {private}")), Ok("all intact"));
+            place.check(&backup, Ok("No restore needs that data"));
+            place.check(&format!("check {to} {private}"), Ok("all intact"));
             continue;
         }
         rot(&place, "RETAINED");
         rot(&place, "COMPACTED");
         for clean in ["", "--clean"] {
-            expect(
-                place.run(&format!("{backup} --keep 1 {clean}")),
+            place.check(
+                &format!("{backup} --keep 1 {clean}"),
                 Err("the member's checkpoint is corrupt: corrupt data in 00000003.seg"),
             );
         }
-        expect(place.run(&format!("check {to}")), Ok("backups: 2,"));
-        expect(place.run(&format!("{backup} --keep 1 --prune-first")), Err("checkpoint is corrupt"));
-        expect(place.run(&format!("check {to}")), Ok("backups: 1,"));
-        expect(place.run(&format!("restore --from {to} {private} --data-dir {to}.data")), Ok("revision 2"));
+        place.check(&format!("check {to}"), Ok("backups: 2,"));
+        place.check(&format!("{backup} --keep 1 --prune-first"), Err("checkpoint is corrupt"));
+        place.check(&format!("check {to}"), Ok("backups: 1,"));
+        place.check(&format!("restore --from {to} {private} --data-dir {to}.data"), Ok("revision 2"));
     }
 }
 
@@ -105,42 +106,37 @@ async fn a_wrong_checksum_of_a_value_fails_the_check_like_the_restore() {
     let (member, address) = start(&place, &[]);
     soon(put(&connect(address).await, "/secrets/k", "v".repeat(200))).await;
     // This also flushes the index.
-    expect(place.run(&format!("backup --endpoints {address} --to good")), Ok("to 2,"));
-    expect(place.run("check good"), Ok("all intact"));
+    place.check(&format!("backup --endpoints {address} --to good"), Ok("to 2,"));
+    place.check("check good", Ok("all intact"));
     member.end("TERM");
     falsify_checksum(&place, "/secrets/k");
     let (_member, address) = start(&place, &[]);
     for _ in 0..2 {
-        expect(place.run(&format!("backup --endpoints {address} --to bad")), Ok("to 2,"));
+        place.check(&format!("backup --endpoints {address} --to bad"), Ok("to 2,"));
     }
     for command in ["restore --from bad --data-dir restored", "backup --to bad --check", "check bad"] {
-        expect(place.run(command), Err("corrupt data in 00000001.seg"));
+        place.check(command, Err("corrupt data in 00000001.seg"));
     }
-    expect(place.run("check bad"), Err("corrupt files: 2"));
+    place.check("check bad", Err("corrupt files: 2"));
 }
 
 #[test]
 fn a_corrupt_copy_by_26ac069_is_named_and_replaced() {
     let (place, archive) = (Place::new(), compat::release_file("26ac069", "corrupt-backups.tar.gz"));
     compat::archive::unpack(archive, place.path("."));
-    expect(place.run("check encrypted"), Ok("pass --identity to verify"));
+    place.check("check encrypted", Ok("pass --identity to verify"));
     let (_member, address) = start(&place, &[]);
     for (to, public, private, suffix) in [
         ("plain", "", "", "-00000001.seg"),
         ("encrypted", "--recipients-file recipient", "--identity identity", "Z.age"),
     ] {
-        expect(
-            place.run(&format!("backup --to {to} --check {private}")),
-            Err(&format!("{suffix} is corrupt")),
-        );
-        expect(
-            place.run(&format!("check {to} {private}")),
-            Err(&format!("{suffix}: corrupt data in 00000001.seg")),
-        );
-        expect(place.run(&format!("backup --endpoints {address} --to {to} {public}")), Ok("copied"));
-        expect(place.run(&format!("restore --from {to} {private} --data-dir {to}.data")), Ok("revision 2"));
+        place.check(&format!("backup --to {to} --check {private}"), Err(&format!("{suffix} is corrupt")));
+        place
+            .check(&format!("check {to} {private}"), Err(&format!("{suffix}: corrupt data in 00000001.seg")));
+        place.check(&format!("backup --endpoints {address} --to {to} {public}"), Ok("copied"));
+        place.check(&format!("restore --from {to} {private} --data-dir {to}.data"), Ok("revision 2"));
         // The older backup is repaired too.
-        expect(place.run(&format!("check {to} {private}")), Ok("all intact"));
+        place.check(&format!("check {to} {private}"), Ok("all intact"));
     }
 }
 
@@ -150,14 +146,7 @@ async fn older_data_replaces_newer_only_in_a_forced_cluster() {
     let (member, address) = start(&place, &[]);
     soon(put(&connect(address).await, "k", "old")).await;
     member.end("TERM");
-    assert!(
-        Command::new("cp")
-            .args(["-a", "data", "old"])
-            .current_dir(place.path("."))
-            .status()
-            .unwrap()
-            .success()
-    );
+    succeeds(Command::new("cp").args(["-a", "data", "old"]).current_dir(place.path(".")));
     let backup = |address| place.run(&format!("backup --endpoints {address} --to bk --keep 1"));
     let (member, address) = start(&place, &[]);
     soon(put(&connect(address).await, "k", "new")).await;
@@ -171,25 +160,25 @@ async fn older_data_replaces_newer_only_in_a_forced_cluster() {
     expect(backup(address), Err("would be stale, since restores use revision 3"));
     assert!(place.files("bk") == before);
     let allowed = format!("backup --endpoints {address} --to bk --allow-stale");
-    expect(place.run(&format!("{allowed} --keep 1")), Err("cannot be used with"));
-    expect(place.run(&allowed), Ok("this backup is stale; only --at 2@"));
+    place.check(&format!("{allowed} --keep 1"), Err("cannot be used with"));
+    place.check(&allowed, Ok("this backup is stale; only --at 2@"));
     let (_, list) = place.run("backup --to bk --list");
     assert!(list.lines().count() == 2 && list.ends_with("stale\n"), "{list}");
-    expect(place.run("restore --from bk --data-dir newer"), Ok("up to revision 3"));
+    place.check("restore --from bk --data-dir newer", Ok("up to revision 3"));
     let point = format!("--at 2@{}", list.lines().last().unwrap().split(' ').next().unwrap());
-    expect(place.run(&format!("restore --from bk --data-dir older {point}")), Ok(&point));
+    place.check(&format!("restore --from bk --data-dir older {point}"), Ok(&point));
     member.end("TERM");
 
     let (_member, address) = start(&place, &["--force-new-cluster"]);
     let (_, text) = backup(address);
     assert!(text.contains("removed: 2") && !text.contains("warning"), "{text}");
-    expect(place.run("restore --from bk --data-dir forced"), Ok("up to revision 2"));
+    place.check("restore --from bk --data-dir forced", Ok("up to revision 2"));
 }
 
 #[tokio::test]
 async fn a_cluster_from_before_a_restore_is_backed_up_only_once_it_is_reinstated() {
     let (old, new, ports) = (Place::new(), Place::new(), (port(), port()));
-    let address = SocketAddr::from(([127, 0, 0, 1], ports.0));
+    let address = local(ports.0);
     let flags = |place: &Place| member(&place.path("."), ports.0, ports.1);
     let location = old.path("bk").display().to_string();
     let backup = async |place: &Place, more: &str| {
@@ -224,8 +213,8 @@ async fn backups_keep_two_continuations_of_one_directory_apart() {
         }
         let (_member, address) = start(&place, &[]);
         soon(put(&connect(address).await, "/secrets/k", marker.repeat(200))).await;
-        expect(place.run(&format!("backup --endpoints {address} --to bk")), Ok("to 3,"));
-        expect(place.run(&format!("restore --from bk --data-dir {marker}")), Ok("up to revision 3"));
+        place.check(&format!("backup --endpoints {address} --to bk"), Ok("to 3,"));
+        place.check(&format!("restore --from bk --data-dir {marker}"), Ok("up to revision 3"));
         let has = |bytes: &[u8], text: &str| memchr::memmem::find(bytes, text.as_bytes()).is_some();
         assert!(place.files(marker).values().any(|bytes| has(bytes, marker)), "{marker} is not restored");
         let (name, bytes) = place.files("bk").into_iter().find(|(_, bytes)| has(bytes, marker)).unwrap();
@@ -240,7 +229,7 @@ async fn an_emptied_or_foreign_cluster_displaces_no_backup() {
     const EMPTIED: &str = "does not continue the data";
     let (place, client_port, peer_port) = (Place::new(), port(), port());
     std::fs::create_dir(place.path("tmp")).unwrap();
-    let address = SocketAddr::from(([127, 0, 0, 1], client_port));
+    let address = local(client_port);
     let start_empty = |flags: &[&str]| {
         _ = std::fs::remove_dir_all(place.path("data"));
         Running::ready(keelson(&member(&place.path("."), client_port, peer_port)).args(flags)).0
@@ -249,14 +238,14 @@ async fn an_emptied_or_foreign_cluster_displaces_no_backup() {
     let backup = |flags: &str, want: Result<&str, &str>| {
         for (to, public, _) in kinds {
             let before = want.is_err().then(|| place.files(to));
-            expect(place.run(&format!("backup --endpoints {address} --to {to} {public} {flags}")), want);
+            place.check(&format!("backup --endpoints {address} --to {to} {public} {flags}"), want);
             assert!(before.is_none_or(|before| before == place.files(to)), "{flags} has changed {to}");
         }
     };
     let restores = |revision: i64| {
         for (to, _, private) in kinds {
             let restore = format!("restore --from {to} {private} --data-dir {to}{revision}");
-            expect(place.run(&restore), Ok(&format!("up to revision {revision} ")));
+            place.check(&restore, Ok(&format!("up to revision {revision} ")));
         }
     };
     let original = start_empty(&[]);
@@ -286,7 +275,7 @@ async fn an_emptied_or_foreign_cluster_displaces_no_backup() {
 
     let _fresh = start_empty(&[]);
     backup("--accept-fresh-start", Ok("copied"));
-    expect(place.run("backup --to plain --list"), Ok("predates a fresh start"));
+    place.check("backup --to plain --list", Ok("predates a fresh start"));
     restores(1);
     backup("--keep 1", Ok("removed: 3"));
     backup("--accept-fresh-start", Ok("was not needed"));
@@ -311,9 +300,9 @@ async fn retention_by_age_removes_only_expired_backups() {
         ("--keep-for 1ns --dry-run", Ok("remove 3 of 4")),
         ("--keep-for 1ns", Ok("removed: 3")),
     ] {
-        expect(place.run(&format!("backup --endpoints {address} --to bk {flags}")), want);
+        place.check(&format!("backup --endpoints {address} --to bk {flags}"), want);
     }
-    expect(place.run("check bk"), Ok("backups: 2,"));
+    place.check("check bk", Ok("backups: 2,"));
 }
 
 #[tokio::test]
@@ -321,7 +310,7 @@ async fn the_printed_restore_point_gives_other_members_the_same_cluster() {
     let place = Place::new();
     let (_member, address) = start(&place, &[]);
     let client = connect(address).await;
-    let backup = || expect(place.run(&format!("backup --endpoints {address} --to bk")), Ok("copied"));
+    let backup = || place.check(&format!("backup --endpoints {address} --to bk"), Ok("copied"));
     soon(put(&client, "k", "first")).await;
     soon(put(&client, "k", "good")).await;
     let before_role = now();
@@ -361,7 +350,7 @@ async fn backups_cover_the_time_after_a_compaction_at_the_newest_revision() {
     let place = Place::new();
     let (_member, address) = start(&place, &[]);
     let client = connect(address).await;
-    let backup = || expect(place.run(&format!("backup --endpoints {address} --to bk")), Ok("copied"));
+    let backup = || place.check(&format!("backup --endpoints {address} --to bk"), Ok("copied"));
     soon(put(&client, "k", "good")).await;
     soon(client.kv().compact(pb::CompactionRequest { revision: 2, physical: false })).await.unwrap();
     backup();
@@ -371,10 +360,7 @@ async fn backups_cover_the_time_after_a_compaction_at_the_newest_revision() {
     soon(put(&client, "k", "accident")).await;
     backup();
     for (dir, time) in [("x", while_quiet), ("y", before_accident)] {
-        expect(
-            place.run(&format!("restore --from bk --data-dir {dir} --at {time}")),
-            Ok("up to revision 2 "),
-        );
+        place.check(&format!("restore --from bk --data-dir {dir} --at {time}"), Ok("up to revision 2 "));
     }
 }
 
@@ -383,8 +369,7 @@ fn the_tools_read_more_files_than_they_may_open() {
     let (place, dir, mut want) = (Place::new(), tempfile::tempdir().unwrap(), (0, 0));
     let limited = |args: &str| {
         let command = keelson(&Vec::from_iter(args.split(' ').map(str::to_owned)));
-        let output = with_open_files(&command, 64).current_dir(place.path(".")).output().unwrap();
-        assert!(output.status.success(), "{args}: {}", String::from_utf8_lossy(&output.stderr));
+        succeeds(with_open_files(&command, 64).current_dir(place.path(".")));
     };
     let (mut small, data) = (settings(dir.path()), dir.path().display().to_string());
     small.engine.log.segment_bytes = 8 << 10;
@@ -412,24 +397,18 @@ fn the_tools_read_more_files_than_they_may_open() {
 
 #[tokio::test]
 async fn backups_do_not_grow_the_directory_whose_size_is_reported() {
-    let (place, status) = (Place::new(), SocketAddr::from(([127, 0, 0, 1], port())));
+    let (place, status) = (Place::new(), local(port()));
     let (_member, address) = start(&place, &[&format!("--listen-status-urls=http://{status}")]);
     let client = connect(address).await;
     for n in 0..60 {
         soon(put(&client, format!("k{n}"), "v")).await;
-        expect(place.run(&format!("backup --endpoints {address} --to bk --keep 1")), Ok("copied"));
+        place.check(&format!("backup --endpoints {address} --to bk --keep 1"), Ok("copied"));
     }
     let files =
         || std::fs::read_dir(place.path("data")).unwrap().filter_map(|entry| entry.ok()?.metadata().ok());
     let bytes = || files().map(|file| file.len()).sum::<u64>();
     assert!(bytes() < 16 << 20 && files().count() < 60, "{} bytes in {} files", bytes(), files().count());
-    until(async || {
-        page(address, "GET", "/metrics")
-            .await
-            .text
-            .contains(&format!("keelson_data_directory_bytes {}\n", bytes()))
-    })
-    .await;
+    until(async || Scrape::of(address).await.value("keelson_data_directory_bytes") == bytes() as f64).await;
     until(async || {
         page(status, "GET", "/api/samples").await.text.contains(&format!("\"directory_bytes\":{}", bytes()))
     })
@@ -456,7 +435,7 @@ async fn an_unreadable_file_is_neither_called_corrupt_nor_pruned() {
         }
     }
     expect(backup(), Err("That backup may have newer data"));
-    expect(place.run(&format!("backup --endpoints {address} --to bk --allow-stale")), Ok("copied"));
+    place.check(&format!("backup --endpoints {address} --to bk --allow-stale"), Ok("copied"));
     expect(backup(), Ok("removed: 1"));
     assert!(names.iter().all(|name| place.path("bk").join(name).symlink_metadata().is_ok()));
 }

@@ -6,7 +6,6 @@ use server_base::protocol::pb::etcdserverpb::SnapshotRequest;
 
 use crate::backups::expect;
 use crate::commands::run;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::put;
 use crate::common::program::Running;
@@ -41,7 +40,7 @@ async fn a_follower_with_a_slow_disk_gives_all_acknowledged_writes_or_nothing() 
     assert!(snapshot_has("second key").await);
 
     (0..2).for_each(|n| hosts.kill(n));
-    let mut maintenance = MaintenanceClient::new(Connection::new(slow).await);
+    let mut maintenance = Connection::new(slow).await.maintenance();
     let error = soon(maintenance.snapshot(SnapshotRequest {})).await.map(drop).unwrap_err();
     assert_eq!(error.code(), tonic::Code::FailedPrecondition, "etcdctl must not retry it: {error}");
     assert!(error.message().contains("--allow-stale"), "{error}");

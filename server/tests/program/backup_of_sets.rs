@@ -9,9 +9,11 @@ use server_tools::backup::{Catalogue, save};
 
 use crate::backups::expect;
 use crate::commands::run;
+use crate::common::bolt::saved;
 use crate::common::hosts::Hosts;
 use crate::common::kv::{deletion, put_leased, range};
-use crate::common::{connect, page, soon, until};
+use crate::common::scrape::Scrape;
+use crate::common::{connect, soon, until};
 use crate::encrypted_backups::keygen;
 
 const ORDER: [usize; 6] = [0, 1, 2, 3, 4, 5];
@@ -72,11 +74,7 @@ async fn two_sets_are_backed_up_as_one_and_restored() {
     soon(client.kv().delete_range(deletion("b", "\0"))).await.unwrap();
     let put_back = format!("restore --from {root}/backups --prefix= --endpoints {}", hosts.address(0));
     expect(keelson(&put_back), Ok("3 recreated"));
-    let mut chunks = soon(client.maintenance().snapshot(pb::SnapshotRequest {})).await.unwrap().into_inner();
-    let mut snapshot = Vec::new();
-    while let Some(chunk) = soon(chunks.message()).await.unwrap() {
-        snapshot.extend(chunk.blob);
-    }
+    let snapshot = saved(hosts.connect(4).await).await;
     std::fs::write(hosts.root().join("snapshot.db"), snapshot).unwrap();
 
     // The last member of set 1 has missed a write.
@@ -97,11 +95,8 @@ async fn two_sets_are_backed_up_as_one_and_restored() {
     let error = soon(survivor.maintenance().snapshot(pb::SnapshotRequest {})).await.map(drop).unwrap_err();
     assert_eq!(error.code(), tonic::Code::FailedPrecondition, "etcdctl must not retry it: {error}");
     assert!(error.message().contains("replica set 1 is unavailable"), "{error}");
-    until(async || {
-        let metrics = page(hosts.address(0), "GET", "/metrics").await;
-        metrics.text.contains("keelson_set_unavailable{set=\"1\"} 1")
-    })
-    .await;
+    until(async || Scrape::of(hosts.address(0)).await.value(r#"keelson_set_unavailable{set="1"}"#) == 1.0)
+        .await;
     until(async || {
         survivor.maintenance().status(pb::StatusRequest {}).await.unwrap().into_inner().errors.is_empty()
     })

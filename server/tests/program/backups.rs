@@ -15,11 +15,10 @@ use axum::routing::{any, get};
 use parking_lot::Mutex;
 
 use crate::commands::{mock, run};
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::{deletion, put};
+use crate::common::kv::put;
 use crate::common::program::keelson;
-use crate::common::{Connection, served, soon};
+use crate::common::{served, soon};
 use crate::encrypted_backups::{contains, keygen};
 
 type Objects = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
@@ -81,6 +80,12 @@ async fn object(
     [("etag", "1")].into_response()
 }
 
+/// A mock of S3 with one bucket, `bucket`.
+fn s3(objects: &Objects) -> Router {
+    let routes = Router::new().route("/bucket", get(list)).route("/bucket/{*key}", any(object));
+    routes.layer(DefaultBodyLimit::disable()).with_state(Arc::clone(objects))
+}
+
 #[track_caller]
 pub(crate) fn expect((succeeded, text): (bool, String), want: Result<&str, &str>) {
     assert!(succeeded == want.is_ok() && text.contains(want.unwrap_or_else(|want| want)), "{want:?}: {text}");
@@ -89,8 +94,7 @@ pub(crate) fn expect((succeeded, text): (bool, String), want: Result<&str, &str>
 #[test]
 fn backups_go_to_s3_and_come_back() {
     let objects = Objects::default();
-    let routes = Router::new().route("/bucket", get(list)).route("/bucket/{*key}", any(object));
-    let port = mock(routes.layer(DefaultBodyLimit::disable()).with_state(Arc::clone(&objects)));
+    let port = mock(s3(&objects));
     let (dir, endpoint) = (tempfile::tempdir().unwrap(), format!("http://127.0.0.1:{port}"));
     let with_key = |id: &str, args: &str| {
         let variables = [
@@ -108,7 +112,7 @@ fn backups_go_to_s3_and_come_back() {
         |part: &str| objects.lock().keys().filter(|key| key.contains(part)).cloned().collect::<Vec<_>>();
     objects.lock().insert("main/notes.txt".to_owned(), Vec::new());
     served(async |running| {
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         let backup = format!("backup --to s3://bucket/main --keep 2 --endpoints {}", running.client);
         expect(with_key("wrong", &backup), Err("InvalidAccessKeyId"));
         expect(with_key("", &backup), Err("no AWS credentials found"));
@@ -123,7 +127,7 @@ fn backups_go_to_s3_and_come_back() {
         expect(keelson(&backup), Err("another backup is running"));
         assert_eq!(named("LOCK"), [lock]);
 
-        soon(KvClient::new(connection).delete_range(deletion("b", ""))).await.unwrap();
+        connection.delete("b", "").await;
         let put_back = format!("restore --from s3://bucket/main --endpoints {} --prefix", running.client);
         expect(keelson(&format!("{put_back} b")), Ok("1 recreated"));
         expect(keelson(&format!("{put_back} /b")), Err("no key with the prefix \"/b\""));
@@ -175,8 +179,7 @@ fn observed_s3(objects: &Objects) -> ([(&'static str, String); 4], crossbeam_cha
         _ = sender.send(format!("{} {}", request.method(), request.uri().path()));
         async { request }
     });
-    let routes = Router::new().route("/bucket", get(list)).route("/bucket/{*key}", any(object));
-    let port = mock(routes.layer(observe).layer(DefaultBodyLimit::disable()).with_state(Arc::clone(objects)));
+    let port = mock(s3(objects).layer(observe));
     let variables = [
         ("AWS_ENDPOINT_URL", format!("http://127.0.0.1:{port}")),
         ("AWS_ACCESS_KEY_ID", "good".to_owned()),
@@ -193,7 +196,7 @@ fn a_backup_reads_neither_each_entry_nor_each_shared_file_in_s3() {
     let variables = variables.each_ref().map(|(name, value)| (*name, value.as_str()));
     keygen(dir.path(), "key");
     served(async |running| {
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         for to in ["plain".to_owned(), format!("enc --recipients-file {}/key.pub", dir.path().display())] {
             let backup = format!("backup --keep 100 --endpoints {} --to s3://bucket/{to}", running.client);
             let backup: Vec<_> = backup.split(' ').collect();
@@ -313,8 +316,7 @@ fn errors_show_no_credentials() {
 #[test]
 fn an_s3_prefix_with_a_comment_is_rejected_unless_it_has_backups() {
     let objects = Objects::default();
-    let routes = Router::new().route("/bucket", get(list)).route("/bucket/{*key}", any(object));
-    let url = format!("http://127.0.0.1:{}", mock(routes.with_state(Arc::clone(&objects))));
+    let url = format!("http://127.0.0.1:{}", mock(s3(&objects)));
     let variables = [
         ("AWS_ENDPOINT_URL", &*url),
         ("AWS_ACCESS_KEY_ID", "good"),

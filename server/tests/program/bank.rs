@@ -8,9 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use client::{Client, ClientBuilder, Error, Isolation};
-use server_base::protocol::pb::etcdserverpb as pb;
 
-use crate::common::auth::enable_auth;
+use crate::common::auth::{enable_auth, new_password};
 use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::hosts::Hosts;
@@ -67,7 +66,7 @@ impl Cluster {
             Connection::over(tls.connect(self.hosts.address(0).port(), "h2").await.expect("connected")).await;
         let users = [("root", PASSWORD), ("teller", PASSWORD)];
         enable_auth(connection.clone(), &users, Some(("bank/".into(), "bank0".into()))).await;
-        AuthClient::new(connection)
+        connection.auth()
     }
 }
 
@@ -175,12 +174,7 @@ async fn the_client_renews_its_token_and_reports_bad_credentials() {
 
     // Setting a password revokes the user's tokens.
     for (password, works) in [(PASSWORD, true), ("another", false), (PASSWORD, true)] {
-        let change = pb::AuthUserChangePasswordRequest {
-            name: "teller".into(),
-            password: password.into(),
-            ..Default::default()
-        };
-        soon(auth.user_change_password(change)).await.expect("changed");
+        soon(auth.user_change_password(new_password("teller", password))).await.expect("changed");
         let result = put("bank/key").await;
         assert!(
             matches!((works, &result), (true, Ok(_)) | (false, Err(Error::Refused(_)))),

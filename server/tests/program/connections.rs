@@ -4,29 +4,23 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use server_base::protocol::pb::etcdserverpb::MemberAddRequest;
-
-use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::try_put;
-use crate::common::program::{READY, Running, keelson, member, port};
+use crate::common::program::{READY, Running, keelson, member, port, succeeds};
 use crate::common::scrape::Scrape;
+use crate::common::single::Single;
 use crate::common::surroundings::{Proxy, with_open_files};
-use crate::common::{page, soon, until};
+use crate::common::{local, page, soon, until};
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
-
-fn at(port: u16) -> SocketAddr {
-    ([127, 0, 0, 1], port).into()
-}
 
 fn url(port: u16) -> String {
     format!("http://127.0.0.1:{port}")
@@ -37,8 +31,7 @@ fn advertising(own: &str, cluster: &str) -> String {
 }
 
 async fn add_learner(hosts: &Hosts, url: &str) {
-    let request = MemberAddRequest { peer_ur_ls: vec![url.to_owned()], is_learner: true };
-    soon(ClusterClient::new(hosts.connect(0).await).member_add(request)).await.unwrap();
+    hosts.connect(0).await.add_member(url, true).await.unwrap();
 }
 
 #[tokio::test]
@@ -53,7 +46,7 @@ async fn floods_on_all_ports_leave_descriptors_for_storage_peers_and_probes() {
     until(async || try_put(&established, "k", "").await.is_ok()).await;
     hosts.kill(1);
 
-    let flood = |port| (0..120).map(|_| TcpStream::connect(at(port)).unwrap()).collect::<Vec<_>>();
+    let flood = |port| (0..120).map(|_| TcpStream::connect(local(port)).unwrap()).collect::<Vec<_>>();
     let floods = [hosts.address(0).port(), hosts.peer_address(0).port(), http, metrics].map(flood);
     let _local: Vec<_> = (0..120).map(|_| UnixStream::connect(&socket).unwrap()).collect();
     for mut stream in floods.iter().flatten() {
@@ -63,7 +56,8 @@ async fn floods_on_all_ports_leave_descriptors_for_storage_peers_and_probes() {
     lines.find("too many connections");
     hosts.start(1, 2, "");
     until(async || try_put(&established, "k", "").await.is_ok()).await;
-    let open = Scrape::new(&soon(page(at(metrics), "GET", "/metrics")).await.text).value("process_open_fds");
+    let open =
+        Scrape::new(&soon(page(local(metrics), "GET", "/metrics")).await.text).value("process_open_fds");
     assert!(open <= 150.0, "{open} descriptors leave less than half of the headroom");
 }
 
@@ -90,10 +84,7 @@ async fn one_peer_address_may_be_spelled_in_several_ways() {
     hosts.start(1, 0, &format!("{} --initial-cluster-state=existing", named(1)));
 
     // Restore with the numeric address, and start with the name.
-    let run = |hosts: &Hosts, args: &str| {
-        let output = hosts.keelson(args).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-    };
+    let run = |hosts: &Hosts, args: &str| succeeds(&mut hosts.keelson(args));
     run(&hosts, &format!("backup --endpoints={} --to=backups", hosts.client_url(0)));
     (0..2).for_each(|n| hosts.kill(n));
     for (n, own) in names.iter().enumerate() {
@@ -108,7 +99,7 @@ async fn one_peer_address_may_be_spelled_in_several_ways() {
 #[tokio::test]
 async fn a_proxy_gets_the_host_and_is_named_if_it_drops_the_upgrade() {
     let (hosts, proxy) = (Hosts::with_topology(""), port());
-    let listener = TcpListener::bind(at(proxy)).unwrap();
+    let listener = TcpListener::bind(local(proxy)).unwrap();
     listener.set_nonblocking(true).unwrap();
     let listener = tokio::net::TcpListener::from_std(listener).unwrap();
     let cluster = format!("{},b=http://127.1:{proxy}", hosts.initial_cluster(&[0]));
@@ -134,7 +125,7 @@ struct Frames {
 
 impl Frames {
     fn connect(port: u16) -> Frames {
-        let mut socket = TcpStream::connect(at(port)).unwrap();
+        let mut socket = TcpStream::connect(local(port)).unwrap();
         socket.set_nodelay(true).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
@@ -179,12 +170,10 @@ const JSON: (&str, &str) = ("content-type", "application/json");
 
 #[test]
 fn any_authority_is_served_and_none_passes_the_host_whitelist() {
-    let (dir, client) = (tempfile::tempdir().unwrap(), port());
-    let _running =
-        Running::ready(keelson(&member(dir.path(), client, port())).arg("--host-whitelist=localhost"));
+    let member = Single::start("--host-whitelist=localhost");
     for authority in ["127.0.0.1:1,127.0.0.1:2", "tmp%2Fs.sock", "/run/s", "#initially=[a:1;b:2]", "", "a:1"]
     {
-        let mut frames = Frames::connect(client);
+        let mut frames = Frames::connect(member.address.port());
         for (stream, path, kind, want) in [
             (1, "/etcdserverpb.Maintenance/Status", GRPC, "0"),
             (3, "/etcdserverpb.Cluster/MemberList", GRPC, "0"),

@@ -4,9 +4,6 @@
 
 use std::net::SocketAddr;
 
-use server_base::protocol::pb::etcdserverpb::MemberListRequest;
-
-use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::put;
 use crate::common::{block_on, served, soon};
@@ -20,12 +17,7 @@ async fn find_each_other(registry: SocketAddr) {
     soon(put(&registry, "/_etcd/registry/blue/_config/size", "3")).await;
     hosts.start_together(&[0, 1, 2], 0, "");
     for n in 0..3 {
-        let mut cluster = ClusterClient::new(hosts.connect(n).await);
-        let list = soon(cluster.member_list(MemberListRequest { linearizable: true })).await;
-        let members = list.expect("listed").into_inner().members;
-        let mut names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
-        names.sort_unstable();
-        assert_eq!(names, ["m0", "m1", "m2"]);
+        assert_eq!(hosts.connect(n).await.member_names().await, ["m0", "m1", "m2"]);
     }
 
     hosts.spawn(4, 0, "");
@@ -35,9 +27,7 @@ async fn find_each_other(registry: SocketAddr) {
 #[test]
 fn members_find_each_other_by_a_registry() {
     match std::env::var("REGISTRY") {
-        Ok(address) => {
-            block_on(find_each_other(address.parse().expect("HOST:PORT")));
-        }
+        Ok(address) => block_on(find_each_other(address.parse().expect("HOST:PORT"))),
         Err(_) => served(async |running| find_each_other(running.client).await),
     }
 }

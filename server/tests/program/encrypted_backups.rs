@@ -4,7 +4,6 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
@@ -16,7 +15,7 @@ use server_tools::backup::{Catalogue, Recipients, SaveOptions, save_cluster};
 use crate::backups::expect;
 use crate::common::kv::{deletion, put};
 use crate::common::program::{Running, keelson, member, outcome, port};
-use crate::common::{block_on, connect, served, served_with, settings, soon, until};
+use crate::common::{block_on, connect, local, paths, served, served_with, settings, soon, until};
 
 /// Writes the identity file `name` and the recipients file `name.pub`.
 #[expect(deprecated, reason = "the kind of key that age-keygen makes")]
@@ -52,6 +51,12 @@ impl Place {
 
     pub(crate) fn run(&self, args: &str) -> (bool, String) {
         outcome(keelson(&[]).args(args.split_whitespace()).current_dir(&self.0).env("TMPDIR", "tmp").output())
+    }
+
+    /// Runs the binary, and checks its outcome as [`expect`] does.
+    #[track_caller]
+    pub(crate) fn check(&self, args: &str, want: Result<&str, &str>) {
+        expect(self.run(args), want);
     }
 
     pub(crate) fn files(&self, directory: &str) -> BTreeMap<String, Vec<u8>> {
@@ -107,23 +112,23 @@ fn encrypted_backups_are_incremental_and_reveal_nothing() {
                 "{name}"
             );
         }
-        expect(place.run("backup --to enc --list"), Ok("to 3, encrypted"));
-        expect(place.run("backup --to enc --check --identity a"), Ok("no corruption"));
-        expect(
-            place.run("diff --from enc --identity b --rev 2.."),
+        place.check("backup --to enc --list", Ok("to 3, encrypted"));
+        place.check("backup --to enc --check --identity a", Ok("no corruption"));
+        place.check(
+            "diff --from enc --identity b --rev 2..",
             Ok("HIDDEN-2 @3 version 1\n1 created, 0 changed"),
         );
         soon(put(&client, "/secrets/HIDDEN-2", "accident")).await;
-        expect(
-            place.run(&format!("restore --from enc --identity a --at now --prefix / {endpoints}")),
+        place.check(
+            &format!("restore --from enc --identity a --at now --prefix / {endpoints}"),
             Ok("1 reverted"),
         );
 
         let old = place.shared();
         expect(backup("--recipients-file b.pub --keep 1"), Ok("to 5, encrypted"));
-        expect(place.run("check enc"), Ok("backups: 1,"));
+        place.check("check enc", Ok("backups: 1,"));
         assert!(place.shared().iter().all(|name| !old.contains(name)), "a removed key reads no file");
-        expect(place.run("backup --to enc --check --identity a"), Err("no identity matches"));
+        place.check("backup --to enc --check --identity a", Err("no identity matches"));
         want = hash(&client).await;
     });
     place.assert_restores("--from enc --identity a --identity b", want);
@@ -172,10 +177,10 @@ fn mistakes_and_corruption_are_named_and_write_nothing() {
             bytes[at] ^= 1;
             std::fs::write(place.path("enc").join(&name), bytes).unwrap();
             expect(restore("--from enc --identity a"), Err(&format!("{name} is corrupt")));
-            expect(place.run("check enc"), Err(&name));
+            place.check("check enc", Err(&name));
         }
         expect(backup("--to enc --recipients-file a.pub"), Ok("copying it again"));
-        expect(place.run("check enc"), Ok("backups: 3"));
+        place.check("check enc", Ok("backups: 3"));
 
         for (name, bytes) in &before.1 {
             std::fs::write(place.path("enc").join(name), bytes).unwrap();
@@ -214,8 +219,7 @@ fn an_interrupted_backup_leaves_its_files_to_the_next_and_a_corrupt_member_adds_
         #[allow(clippy::disallowed_methods, reason = "corrupts a file of the running member")]
         let segment = std::fs::OpenOptions::new().write(true).open(data.join("00000001.seg")).unwrap();
         segment.write_all_at(b"rot", 100_000).unwrap();
-        let paths = std::fs::read_dir(&data).unwrap().map(|entry| entry.unwrap().path());
-        for table in paths.filter(|path| path.extension().is_some_and(|it| it == "tab")) {
+        for table in paths(&data).into_iter().filter(|path| path.extension().is_some_and(|it| it == "tab")) {
             std::fs::write(&table, vec![0; std::fs::read(&table).unwrap().len()]).unwrap();
         }
         until(async || {
@@ -230,7 +234,7 @@ fn an_interrupted_backup_leaves_its_files_to_the_next_and_a_corrupt_member_adds_
 #[test]
 fn a_clean_backup_has_only_retained_data() {
     const PASSWORD: &str = "hunter2-Zq8vLx4TmW9pKd7RbN3c";
-    let (place, address) = (Place::new(), SocketAddr::from(([127, 0, 0, 1], port())));
+    let (place, address) = (Place::new(), local(port()));
     let _member = Running::ready(&mut keelson(&member(&place.path("data"), address.port(), port())));
     let backup = |flags: &str| place.run(&format!("backup --endpoints {address} {flags}"));
     let want = block_on(async {
@@ -262,7 +266,7 @@ fn a_clean_backup_has_only_retained_data() {
     }
     assert!(place.has("clean", "RETAINED") && !place.has("enc", "RETAINED"));
     assert_eq!(Vec::from_iter(place.files("tmp").into_keys()), ["LOCK"]);
-    expect(place.run("diff --from clean --rev 163.."), Ok("1 changed"));
+    place.check("diff --from clean --rev 163..", Ok("1 changed"));
     place.assert_restores("--from clean", want);
     place.assert_restores("--from enc --identity a", want);
 }
@@ -275,6 +279,6 @@ fn the_fixture_of_format_4_restores() {
     let record: serde_json::Value =
         serde_json::from_slice(&std::fs::read(place.path("hashkv.json")).unwrap()).unwrap();
     let hash = record[0]["HashKV"]["hash"].as_u64().unwrap().try_into().unwrap();
-    expect(place.run("check backup"), Ok("backups: 2"));
+    place.check("check backup", Ok("backups: 2"));
     place.assert_restores("--from backup --identity identity.txt", (hash, 5));
 }

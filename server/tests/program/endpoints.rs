@@ -10,7 +10,6 @@ use server_base::protocol::pb::etcdserverpb as pb;
 use crate::backups::expect;
 use crate::commands::{mock, run};
 use crate::common::auth::enable_auth;
-use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::put;
 use crate::common::{soon, until};
@@ -40,8 +39,7 @@ async fn with_learner(voters: usize) -> Hosts {
     for value in ["1", "2"] {
         soon(put(&connection, "/app/a", value)).await;
     }
-    let add = pb::MemberAddRequest { peer_ur_ls: vec![members.peer_url(voters)], is_learner: true };
-    until(async || ClusterClient::new(connection.clone()).member_add(add.clone()).await.is_ok()).await;
+    until(async || connection.add_member(&members.peer_url(voters), true).await.is_ok()).await;
     members.start(voters, voters + 1, "--initial-cluster-state=existing");
     members
 }
@@ -61,12 +59,7 @@ async fn every_subcommand_skips_a_learner() {
 
     // With authentication, the learner shows itself only at the login.
     enable_auth(members.connect(0).await, &[("root", "root")], None).await;
-    let status = async || {
-        let connection = members.connect(1).await;
-        server_base::client::rpc::etcdserverpb::maintenance_client::MaintenanceClient::new(connection)
-            .status(pb::StatusRequest {})
-            .await
-    };
+    let status = async || members.connect(1).await.maintenance().status(pb::StatusRequest {}).await;
     until(async || status().await.is_err()).await;
     expect(at(&both, &format!("{backup} --user root:root")), Ok("revisions"));
     expect(at(&both, "du --user root:wrong"), Err("authentication failed"));

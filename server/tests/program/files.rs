@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use crate::common::bolt::saved;
 use crate::common::program::{Running, member, port};
-use crate::common::{Connection, block_on, served_with, settings};
+use crate::common::{Connection, block_on, local, paths, served_with, settings};
 
 /// The binary under a umask that hides nothing.
 fn keelson(args: &[String]) -> Command {
@@ -26,10 +26,6 @@ fn run(words: &[&str], path: &Path, more: &[String]) -> String {
     stderr
 }
 
-fn files(directory: &Path) -> Vec<PathBuf> {
-    std::fs::read_dir(directory).expect("listed").map(|entry| entry.expect("read").path()).collect()
-}
-
 fn mode(path: &Path) -> u32 {
     path.metadata().expect("it exists").permissions().mode() & 0o777
 }
@@ -37,7 +33,7 @@ fn mode(path: &Path) -> u32 {
 /// Gives a directory the modes that earlier versions left; creates it if necessary.
 fn open_up(directory: &Path) {
     std::fs::create_dir_all(directory).expect("created");
-    for path in files(directory).iter().map(PathBuf::as_path).chain([directory]) {
+    for path in paths(directory).iter().map(PathBuf::as_path).chain([directory]) {
         let mode = if path.is_dir() { 0o755 } else { 0o644 };
         std::fs::set_permissions(path, Permissions::from_mode(mode)).expect("changed");
     }
@@ -45,7 +41,7 @@ fn open_up(directory: &Path) {
 
 fn assert_private(directory: &Path) {
     assert_eq!(mode(directory), 0o700, "{directory:?}");
-    let files = files(directory);
+    let files = paths(directory);
     assert!(files.len() > 3, "{directory:?} has data");
     for file in files {
         assert_eq!(mode(&file), if file.is_dir() { 0o700 } else { 0o600 }, "{file:?}");
@@ -65,7 +61,7 @@ fn data_and_backups_are_private_to_their_owner() {
         open_up(&data);
         let (running, _) = Running::ready(&mut keelson(&args));
         assert!(!run(&["backup", "--to"], &backups, &endpoints).contains("warning"));
-        let file = block_on(async { saved(Connection::new(([127, 0, 0, 1], client).into()).await).await });
+        let file = block_on(async { saved(Connection::new(local(client)).await).await });
         std::fs::write(&snapshot, file).expect("written");
         running.end("TERM");
         assert_private(&data);
@@ -100,7 +96,7 @@ fn a_shared_directory_keeps_its_mode_with_a_warning() {
     running.end("TERM");
     for directory in [&data, &backups] {
         assert_eq!(mode(directory), 0o755);
-        for file in files(directory) {
+        for file in paths(directory) {
             // The backup's checkpoint stays if the member stops before it is removed.
             let private = if file.is_dir() { 0o700 } else { 0o600 };
             assert_eq!(mode(&file), if file.ends_with("notes") { 0o644 } else { private }, "{file:?}");
@@ -117,13 +113,13 @@ fn a_start_removes_only_what_the_server_wrote() {
         ("checkpoint/LOCK checkpoint/00000001.seg 00000000.sort", false),
         ("names.sort export.tab 2024.run checkpoint/CURRENT checkpoint/model.bin", true),
     ] {
-        let paths = || names.split(' ').map(|name| data.join(name));
-        for path in paths() {
+        let listed = || names.split(' ').map(|name| data.join(name));
+        for path in listed() {
             std::fs::create_dir_all(path.parent().expect("a parent")).expect("created");
             std::fs::write(path, "content").expect("written");
         }
         Running::ready(&mut keelson(&args)).0.end("TERM");
-        paths().for_each(|path| assert_eq!(path.exists(), are_kept, "{path:?}"));
+        listed().for_each(|path| assert_eq!(path.exists(), are_kept, "{path:?}"));
     }
 }
 
@@ -142,6 +138,6 @@ fn an_embedded_server_ignores_a_change_of_the_working_directory() {
         std::env::set_current_dir(&second).expect("changed");
         let backups = second.path().join("backups");
         run(&["backup", "--to"], &backups, &[format!("--endpoints={}", running.client)]);
-        assert_eq!(files(second.path()), [backups]);
+        assert_eq!(paths(second.path()), [backups]);
     });
 }

@@ -1,20 +1,16 @@
 //! Processes that found a cluster with replica sets, and flags that do not fit.
 
-use server_base::protocol::pb::etcdserverpb::RangeRequest;
-
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::put;
+use crate::common::program::fails;
 use crate::common::{page, soon};
 
 /// The order in `--initial-cluster`, deliberately not sorted by name.
 const ORDER: [usize; 6] = [0, 2, 4, 1, 3, 5];
 
-/// The error of member 1, when its `--initial-cluster` has the members in `order`.
-fn refusal(hosts: &Hosts, order: &[usize], flags: &str) -> String {
-    let output = hosts.command(1, 0, flags).arg(hosts.initial_cluster(order)).output().expect("it runs");
-    assert!(!output.status.success());
-    String::from_utf8_lossy(&output.stderr).into_owned()
+/// Checks the error of member 1, when its `--initial-cluster` has the members in `order`.
+fn assert_rejected(hosts: &Hosts, order: &[usize], flags: &str, want: &str) {
+    fails(hosts.command(1, 0, flags).arg(hosts.initial_cluster(order)), want);
 }
 
 #[tokio::test]
@@ -36,17 +32,14 @@ async fn six_members_form_sets_in_the_order_listed() {
             "not a multiple",
         ),
     ] {
-        let text = refusal(&hosts, order, flags);
-        assert!(text.contains(want), "{flags}: {text}");
+        assert_rejected(&hosts, order, flags, want);
         assert!(!hosts.dir(1).exists(), "{flags}: nothing is created");
     }
 
     hosts.start_together(&[1, 3, 5], 0, &founding);
     for (key, writer, reader) in [("a", 1, 3), ("z", 0, 2)] {
         soon(put(&hosts.address(writer), key, "")).await;
-        let get = RangeRequest { key: key.into(), ..RangeRequest::default() };
-        let read = soon(KvClient::new(hosts.connect(reader).await).range(get)).await;
-        assert_eq!(read.expect("read").into_inner().count, 1);
+        assert_eq!(hosts.connect(reader).await.read(key, "").await.count, 1);
     }
 
     [1, 3, 5].into_iter().for_each(|n| hosts.kill(n));
@@ -57,7 +50,6 @@ async fn six_members_form_sets_in_the_order_listed() {
         ("--force-new-cluster", "restore a backup"),
         ("--replication-factor=5", "created with replica sets of 3 members"),
     ] {
-        let text = refusal(&hosts, &ORDER, flags);
-        assert!(text.contains(want), "{flags}: {text}");
+        assert_rejected(&hosts, &ORDER, flags, want);
     }
 }

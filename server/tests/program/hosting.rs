@@ -8,13 +8,12 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::time::Duration;
 
-use server_base::protocol::pb::etcdserverpb::PutRequest;
-
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
+use crate::common::kv::put;
 use crate::common::program::{Running, keelson, member, port};
+use crate::common::single::Single;
 use crate::common::surroundings::deny_here;
-use crate::common::{Connection, page_with, soon};
+use crate::common::{page_with, soon};
 
 /// A request as `nc` sends it.
 fn probe(port: u16, path: &str) -> String {
@@ -35,17 +34,13 @@ fn deny(command: &mut Command, call: libc::c_long, errno: i32) {
 
 #[tokio::test]
 async fn writes_need_neither_statfs_nor_sync_file_range() {
-    let (dir, client) = (tempfile::tempdir().unwrap(), port());
-    let mut command = keelson(&member(dir.path(), client, port()));
-    deny(&mut command, libc::SYS_fstatfs, libc::ENOSYS);
-    deny(&mut command, libc::SYS_sync_file_range, libc::EPERM);
-    let (running, lines) = Running::ready(command.arg("--value-compression=false"));
-    lines.find("reports no size");
-    let mut kv = KvClient::new(Connection::new(([127, 0, 0, 1], client).into()).await);
-    soon(kv.put(PutRequest { key: "k".into(), value: vec![1; 1 << 20].into(), ..Default::default() }))
-        .await
-        .unwrap();
-    drop(running);
+    let member = Single::start_with(|command| {
+        deny(command, libc::SYS_fstatfs, libc::ENOSYS);
+        deny(command, libc::SYS_sync_file_range, libc::EPERM);
+        command.arg("--value-compression=false");
+    });
+    member.log.find("reports no size");
+    soon(put(&member.address, "k", vec![1; 1 << 20])).await;
 }
 
 #[tokio::test]

@@ -8,17 +8,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::Value;
-use server_base::protocol::pb::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
+use server_base::protocol::pb::etcdserverpb::{PutRequest, TxnRequest, request_op};
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::kv::{put_op, put_request};
-use crate::common::program::{Running, keelson, member, port};
-use crate::common::{Connection, block_on, page, soon, until};
+use crate::common::kv::{op, put_op, put_request, range, txn_of};
+use crate::common::program::{READY, Running, keelson, member, port};
+use crate::common::single::Single;
+use crate::common::{Connection, block_on, local, page, soon, until};
 
 /// Runs `test` with a client of the member that listens at `client`.
 fn with_client(client: u16, test: impl AsyncFnOnce(KvClient<Connection>)) {
-    let address = ([127, 0, 0, 1], client).into();
-    block_on(async { test(KvClient::new(Connection::new(address).await)).await });
+    let address = local(client);
+    block_on(async { test(Connection::new(address).await.kv()).await });
 }
 
 fn parsed(line: &str) -> Value {
@@ -33,18 +34,15 @@ fn started(dir: &Path, more: &[&str]) -> (u16, Vec<String>) {
 
 #[test]
 fn every_line_is_an_object_with_zaps_keys() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (_, args) = started(dir.path(), &["--snapshot-count=5"]);
-    let mut command = keelson(&args);
-    command.envs([
+    let variables = [
         ("ETCD_BOGUS", "1"),
         ("ETCD_VERSION", "9"),
         ("ETCD_MAX_TXN_OPS", "100"),
         ("ETCD_DATA_DIR", "elsewhere"),
-    ]);
-    let (running, lines) = Running::ready(&mut command);
-    running.end("TERM");
-    let lines = lines.rest();
+    ];
+    let member = Single::start_with(|command| _ = command.arg("--snapshot-count=5").envs(variables));
+    member.process.end("TERM");
+    let lines = member.log.rest();
     for line in &lines {
         let object = parsed(line);
         assert!(line.starts_with(r#"{"level":""#), "the level comes first: {line}");
@@ -100,24 +98,18 @@ fn a_member_serves_once_it_logs_a_line_that_launchers_wait_for() {
 
 #[test]
 fn slow_requests_are_told_of() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let limits = ["--warning-apply-duration=1ns", "--warning-unary-request-duration=1ns"];
-    let (client, args) = started(dir.path(), &limits);
-    let (running, lines) = Running::ready(&mut keelson(&args));
-    let op = |request| RequestOp { request: Some(request) };
-    with_client(client, async |mut kv| {
+    let member = Single::start("--warning-apply-duration=1ns --warning-unary-request-duration=1ns");
+    with_client(member.address.port(), async |mut kv| {
         kv.put(put_request("a", "v".repeat(3))).await.expect("written");
-        let all =
-            RangeRequest { key: Bytes::from("a"), range_end: Bytes::from("b"), ..RangeRequest::default() };
+        let all = range("a", "b");
         kv.range(all.clone()).await.expect("read");
         let reads =
             TxnRequest { failure: vec![op(request_op::Request::RequestRange(all))], ..TxnRequest::default() };
         kv.txn(reads).await.expect("read");
-        let writes = TxnRequest { success: vec![put_op("a", "v".repeat(5))], ..TxnRequest::default() };
-        kv.txn(writes).await.expect("written");
+        kv.txn(txn_of([put_op("a", "v".repeat(5))])).await.expect("written");
         kv.put(put_request("large", "v".repeat(100_000))).await.expect("written");
         kv.put(put_request("", "v")).await.expect_err("no key");
-        kv.range(RangeRequest { key: Bytes::from("large"), ..RangeRequest::default() }).await.expect("read");
+        kv.range(range("large", "")).await.expect("read");
     });
     for (prefix, request, response, method, why) in [
         ("", r#"put:<key:"a" value_size:3>"#, "size:", "Put", "a write"),
@@ -152,7 +144,7 @@ fn slow_requests_are_told_of() {
             "an answer too long to be kept",
         ),
     ] {
-        let line = lines.find("apply request took too long");
+        let line = member.log.find("apply request took too long");
         let object = parsed(&line);
         assert_eq!(
             (&object["level"], &object["expected-duration"]),
@@ -169,7 +161,7 @@ fn slow_requests_are_told_of() {
         let failed = object.get("error").is_some();
         assert_eq!(failed, why == "one that fails", "{line}");
 
-        let line = lines.find("request stats");
+        let line = member.log.find("request stats");
         let object = parsed(&line);
         assert_eq!(object["response type"], format!("/etcdserverpb.KV/{method}"), "{why}: {line}");
         for key in
@@ -180,7 +172,7 @@ fn slow_requests_are_told_of() {
         assert!(object["remote"].as_str().is_some_and(|remote| remote.starts_with("127.0.0.1:")), "{line}");
         assert!(!line.contains("vvv"), "no value is shown: {line}");
     }
-    running.end("TERM");
+    member.process.end("TERM");
 }
 
 #[test]
@@ -232,10 +224,8 @@ fn a_line_goes_to_every_output_and_a_full_file_is_put_aside() {
 
 #[test]
 fn lines_for_people_have_columns() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (_, args) = started(dir.path(), &["--log-format=console", "--log-level=info"]);
-    let (running, lines) = Running::ready(&mut keelson(&args));
-    let line = lines.find("ready to serve client requests");
+    let member = Single::start("--log-format=console --log-level=info");
+    let line = member.log.find(READY);
     let columns: Vec<&str> = line.split('\t').collect();
     assert_eq!(
         (columns.len(), columns[1], columns[3]),
@@ -243,7 +233,7 @@ fn lines_for_people_have_columns() {
         "{line}"
     );
     assert!(columns[4].starts_with(r#"{"name": "default", "#), "{line}");
-    running.end("TERM");
+    member.process.end("TERM");
 }
 
 #[test]
@@ -251,15 +241,14 @@ fn a_member_serves_and_stops_while_its_log_is_not_read() {
     let dir = tempfile::tempdir().expect("a directory");
     let (client, args) = started(dir.path(), &["--log-level=debug"]);
     let running = Running::spawn(&mut keelson(&args));
-    let address = std::net::SocketAddr::from(([127, 0, 0, 1], client));
+    let address = local(client);
     block_on(async {
         until(async || std::net::TcpStream::connect(address).is_ok()).await;
         until(async || page(address, "GET", "/readyz").await.status == 200).await;
-        let mut kv = KvClient::new(Connection::new(address).await);
+        let mut kv = Connection::new(address).await.kv();
         until(async || {
             for _ in 0..100 {
-                let range = RangeRequest { key: vec![b'k'; 8192].into(), ..RangeRequest::default() };
-                soon(kv.range(range)).await.expect("a read");
+                soon(kv.range(range(&"k".repeat(8192), ""))).await.expect("a read");
             }
             !page(address, "GET", "/metrics").await.text.contains("keelson_log_lines_dropped_total 0\n")
         })

@@ -9,14 +9,12 @@ use std::time::Duration;
 use engine::disk::DirDisk;
 use raft::request::{KeyValue, Member};
 use raft::{GrantedLease, Identity, Import, ImportedChange, Origin};
-use server_base::client::{Client, ClientOptions};
-use server_base::protocol::pb::etcdserverpb::PutRequest;
 
 use crate::common::hosts::Hosts;
-use crate::common::kv::try_put;
-use crate::common::program::{Running, keelson};
+use crate::common::kv::{put, try_put};
+use crate::common::program::{Running, fails, keelson, succeeds};
 use crate::common::surroundings::Proxy;
-use crate::common::until;
+use crate::common::{connect, until};
 
 #[tokio::test]
 async fn a_signal_during_the_copy_starts_the_cutover_once_it_has_caught_up() {
@@ -35,10 +33,7 @@ async fn a_signal_during_the_copy_starts_the_cutover_once_it_has_caught_up() {
 #[tokio::test]
 async fn a_write_to_a_writable_source_while_the_store_is_finished_fails_the_migration() {
     let (source, dir) = (Hosts::with_topology("").found(1), tempfile::tempdir().expect("a directory"));
-    let options =
-        ClientOptions { endpoints: vec![source.address(0).to_string()], ..ClientOptions::default() };
-    let (client, link) =
-        (Client::connect(&options).await.expect("connected"), Proxy::to(source.address(0).port()));
+    let (client, link) = (connect(source.address(0)).await, Proxy::to(source.address(0).port()));
     let flags = [
         "migrate".to_owned(),
         "--stop-writes=false".to_owned(),
@@ -54,13 +49,12 @@ async fn a_write_to_a_writable_source_while_the_store_is_finished_fails_the_migr
     link.set_latency(Duration::from_secs(1));
     until(async || dir.path().join("IDENTITY").exists()).await;
     link.set_latency(Duration::from_secs(3600));
-    client.kv().put(PutRequest { key: "late".into(), ..Default::default() }).await.expect("put");
+    put(&client, "late", "").await;
     link.set_latency(Duration::ZERO);
     lines.find("keelson: the source was written to after the cutover");
     assert!(!dir.path().join("IDENTITY").exists());
     drop(process);
-    let again = keelson(&flags).arg("--at-once").output().expect("it runs");
-    assert!(again.status.success(), "{again:?}");
+    succeeds(keelson(&flags).arg("--at-once"));
     source.put(0, "still", "writable").await;
 }
 
@@ -72,25 +66,21 @@ async fn the_source_stops_writing_only_for_a_member_that_can_serve() {
     let alone = hosts.initial_cluster(&[1]);
     let migrate = |more: &str| {
         let flags = format!("migrate --at-once --from={} {}", hosts.client_url(0), hosts.flags(1, 0, more));
-        hosts.keelson(&flags).output().expect("it runs")
+        hosts.keelson(&flags)
     };
     for (more, want) in [
         (hosts.initial_cluster(&[1, 2, 3]), "a new cluster of one member"),
         (format!("{alone} --initial-cluster-state=existing"), "a new cluster of one member"),
         (format!("{alone} --quota-backend-bytes=100"), "raise --quota-backend-bytes"),
     ] {
-        let output = migrate(&more);
-        assert!(
-            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(want),
-            "{output:?}"
-        );
+        fails(&mut migrate(&more), want);
         assert!(!hosts.dir(1).exists(), "{more}");
         hosts.put(0, "key", "v").await;
     }
 
-    let output = migrate(&alone);
+    let output = succeeds(&mut migrate(&alone));
     let undo = format!("`etcdctl --endpoints {} alarm disarm`", hosts.client_url(0));
-    assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains(&undo), "{output:?}");
+    assert!(output.contains(&undo), "{output}");
     try_put(&source, "late", "v").await.expect_err("the source is stopped");
     hosts.start(1, 0, &alone);
     assert_eq!(hosts.put(1, "late", "v").await, 6);
@@ -136,11 +126,7 @@ fn check_lists_the_keys_whose_lease_is_gone() {
             .expect("added");
     }
     import.finish(Default::default()).expect("finished");
-    let check = |flags: &[&str]| {
-        let output = keelson(&["check".to_owned()]).arg(dir.path()).args(flags).output().expect("it runs");
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).expect("UTF-8")
-    };
+    let check = |flags: &[&str]| succeeds(keelson(&[]).arg("check").arg(dir.path()).args(flags));
     let text = check(&[]);
     let listed = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("key without a lease: ")));
     let escaped = format!("{} (lease 0000000000000007)", server_base::protocol::space::printable(b"b\n"));

@@ -13,11 +13,12 @@ use server_base::protocol::pb::mvccpb::KeyValue;
 use tokio::net::TcpStream;
 
 use crate::common::hosts::Hosts;
-use crate::common::kv::{put, put_leased, put_request, range};
+use crate::common::kv::{deletion, op, put, put_leased, put_op, put_request, range, txn_of};
 use crate::common::program::{Lines, Running, keelson, port};
+use crate::common::scrape::metric;
 use crate::common::surroundings::Proxy;
 use crate::common::topology::{Topology, topology};
-use crate::common::{connect, page};
+use crate::common::{connect, local, within};
 
 mod accounts;
 mod forks;
@@ -39,10 +40,15 @@ impl Mirror {
         mirror
     }
 
+    /// As [`Mirror::start`], between two single members.
+    fn between(source: &Hosts, target: &Hosts) -> Mirror {
+        Mirror::start(&[source.address(0)], &[target.address(0)])
+    }
+
     fn begin(source: &[SocketAddr], target: &[SocketAddr], flags: &[String]) -> Mirror {
         let list =
             |addresses: &[SocketAddr]| Vec::from_iter(addresses.iter().map(ToString::to_string)).join(",");
-        let metrics = SocketAddr::from(([127, 0, 0, 1], port()));
+        let metrics = local(port());
         let (process, lines) = Running::begin(
             keelson(&[
                 "mirror".to_owned(),
@@ -56,9 +62,7 @@ impl Mirror {
     }
 
     async fn metric(&self, series: &str) -> f64 {
-        let (text, start) =
-            (page(self.metrics, "GET", "/metrics").await.text, format!("keelson_mirror_{series} "));
-        text.lines().find_map(|line| line.strip_prefix(&start)).expect(series).parse().expect("a number")
+        metric(self.metrics, &format!("keelson_mirror_{series}")).await
     }
 
     async fn reaches(&self, revision: i64) {
@@ -92,11 +96,7 @@ impl Mirror {
 }
 
 async fn until(mut holds: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !holds().await {
-        assert!(Instant::now() < deadline, "not within {DEADLINE:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    within(DEADLINE, async || holds().await.then_some(()).ok_or("the condition does not hold")).await;
 }
 
 async fn grant(client: &Client, id: i64, ttl: i64) {
@@ -208,8 +208,7 @@ async fn a_write_whose_response_is_lost_is_applied_once() {
 async fn revisions_at_the_limits_of_a_request_are_mirrored() {
     let flags = "--max-request-bytes=100000";
     let (source, target) = (Hosts::with_topology(flags).found(1), Hosts::with_topology(flags).found(1));
-    let (mirror, client) =
-        (Mirror::start(&[source.address(0)], &[target.address(0)]), connect(source.address(0)).await);
+    let (mirror, client) = (Mirror::between(&source, &target), connect(source.address(0)).await);
     let (key, mut len) = ("long".repeat(20), 100_000);
     while client.kv().put(put_request(&key, "v".repeat(len))).await.is_err() {
         len -= 10;
@@ -217,22 +216,10 @@ async fn revisions_at_the_limits_of_a_request_are_mirrored() {
     stream::iter(0..400)
         .for_each_concurrent(None, async |n| _ = put(&client, format!("k{n:03}"), "v").await)
         .await;
-    let delete = |key: &'static str, end: &'static str| {
-        Request::RequestDeleteRange(pb::DeleteRangeRequest {
-            key: key.into(),
-            range_end: end.into(),
-            prev_kv: false,
-        })
-    };
+    let delete = |key, end| op(Request::RequestDeleteRange(deletion(key, end)));
     // The first two operations delete adjacent keys, and the put falls between them.
-    let ops = [
-        delete("k000", "k099x"),
-        delete("k100", "k150"),
-        delete("k200", "k399"),
-        Request::RequestPut(put_request("k099y", "v")),
-    ];
-    let success = ops.map(|op| pb::RequestOp { request: Some(op) }).into();
-    client.kv().txn(pb::TxnRequest { success, ..Default::default() }).await.expect("committed");
+    let ops = [delete("k000", "k099x"), delete("k100", "k150"), delete("k200", "k399"), put_op("k099y", "v")];
+    client.kv().txn(txn_of(ops)).await.expect("committed");
     mirror.cut_over();
     assert_eq!(content(target.address(0)).await, content(source.address(0)).await);
 }
@@ -240,7 +227,7 @@ async fn revisions_at_the_limits_of_a_request_are_mirrored() {
 #[tokio::test]
 async fn the_write_of_another_client_ends_an_idle_mirror() {
     let (source, target) = (Hosts::with_topology("").found(1), Hosts::with_topology("").found(1));
-    let mirror = Mirror::start(&[source.address(0)], &[target.address(0)]);
+    let mirror = Mirror::between(&source, &target);
     put(&connect(target.address(0)).await, "stray", "v").await;
     mirror.lines.find("another client writes to the target");
 }
@@ -249,8 +236,7 @@ async fn the_write_of_another_client_ends_an_idle_mirror() {
 async fn a_standby_keeps_its_leases_after_the_source_is_lost_until_it_is_promoted() {
     const TTL: i64 = 5;
     let (source, target) = (Hosts::with_topology("").found(1), Hosts::with_topology("").found(1));
-    let (mirror, client) =
-        (Mirror::start(&[source.address(0)], &[target.address(0)]), connect(source.address(0)).await);
+    let (mirror, client) = (Mirror::between(&source, &target), connect(source.address(0)).await);
     hold_lock(&client, 7, TTL).await;
     let revision = put(&client, "k", "v").await;
     mirror.reaches(revision).await;

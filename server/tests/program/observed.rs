@@ -24,9 +24,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
 
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::program::{Running, keelson, member, port};
-use crate::common::{Connection, soon};
+use crate::common::kv::range;
+use crate::common::single::Single;
+use crate::common::{Connection, exchange, soon};
 
 /// An OTLP collector that forwards spans to a channel.
 #[derive(Clone)]
@@ -86,7 +86,7 @@ fn text(span: &Span) -> String {
 
 async fn is_traced(server: SocketAddr, mut spans: mpsc::UnboundedReceiver<Span>) {
     const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
-    let mut kv = KvClient::new(Connection::new(server).await);
+    let mut kv = Connection::new(server).await.kv();
     let traced = |message: RangeRequest, flags: &str| {
         let mut request = Request::new(message);
         let parent = format!("00-{TRACE}-b7ad6b7169203331-{flags}");
@@ -94,12 +94,8 @@ async fn is_traced(server: SocketAddr, mut spans: mpsc::UnboundedReceiver<Span>)
         request
     };
     // This request's sampled flag is off, so it must not be traced.
-    soon(kv.range(traced(RangeRequest { key: "no".into(), ..Default::default() }, "00")))
-        .await
-        .expect("read");
-    soon(kv.range(traced(RangeRequest { key: "k".into(), limit: 5, ..Default::default() }, "01")))
-        .await
-        .expect("read");
+    soon(kv.range(traced(range("no", ""), "00"))).await.expect("read");
+    soon(kv.range(traced(RangeRequest { limit: 5, ..range("k", "") }, "01"))).await.expect("read");
     let mut put = Request::new(PutRequest { lease: 9, key: "k".into(), ..PutRequest::default() });
     let parent = format!("00-{TRACE}-b7ad6b7169203331-01");
     put.metadata_mut().insert("traceparent", parent.parse().expect("text"));
@@ -130,39 +126,27 @@ async fn calls_are_traced_where_their_clients_are() {
         let (_, spans) = collector("127.0.0.1:4317").await;
         return is_traced(server.parse().expect("HOST:PORT"), spans).await;
     }
-    let dir = tempfile::tempdir().expect("a directory");
     let (collector, spans) = collector("127.0.0.1:0").await;
-    let client = port();
-    let mut args = member(dir.path(), client, port());
-    args.push("--enable-distributed-tracing".to_owned());
-    args.push(format!("--distributed-tracing-address={collector}"));
-    let (running, _) = Running::ready(&mut keelson(&args));
-    is_traced(([127, 0, 0, 1], client).into(), spans).await;
-    running.end("TERM");
+    let member =
+        Single::start(&format!("--enable-distributed-tracing --distributed-tracing-address={collector}"));
+    is_traced(member.address, spans).await;
+    member.process.end("TERM");
 }
 
 #[tokio::test]
 async fn a_profile_names_functions() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let client = port();
-    let mut args = member(dir.path(), client, port());
-    args.push("--enable-pprof".to_owned());
-    let (running, _) = Running::ready(&mut keelson(&args));
-    let server = SocketAddr::from(([127, 0, 0, 1], client));
+    let member = Single::start("--enable-pprof");
+    let server = member.address;
     let busy = tokio::spawn(async move {
-        let mut kv = KvClient::new(Connection::new(server).await);
+        let mut kv = Connection::new(server).await.kv();
         loop {
-            kv.range(RangeRequest { key: "k".into(), ..RangeRequest::default() }).await.expect("read");
+            kv.range(range("k", "")).await.expect("read");
         }
     });
 
     let stream = TcpStream::connect(server).await.expect("it listens");
-    let connecting = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = connecting.expect("HTTP/1");
-    tokio::spawn(connection);
-    let request = http::Request::get("/debug/pprof/profile?seconds=2").header("host", "localhost");
-    let request = request.body(Empty::<bytes::Bytes>::new()).expect("a request");
-    let answer = soon(sender.send_request(request)).await.expect("an answer");
+    let path = "/debug/pprof/profile?seconds=2";
+    let answer = soon(exchange(stream, "GET", path, &[("host", "localhost")], Empty::new())).await;
     assert_eq!(answer.status(), 200);
     let packed = soon(answer.into_body().collect()).await.expect("a body").to_bytes();
     busy.abort();
@@ -176,5 +160,5 @@ async fn a_profile_names_functions() {
     });
     let names: Vec<&String> = names.collect();
     assert!(names.iter().any(|name| name.contains("tokio")), "{names:?}");
-    running.end("TERM");
+    member.process.end("TERM");
 }

@@ -1,13 +1,9 @@
 //! Three members over mutual TLS, and the peers that they reject.
 
 use rcgen::{CertificateParams, date_time_ymd};
-use server_base::protocol::pb::etcdserverpb::{
-    MemberAddRequest, MemberListRequest, MemberUpdateRequest, RangeRequest,
-};
+use server_base::protocol::pb::etcdserverpb::MemberUpdateRequest;
 
 use crate::common::authority::{Authority, Pair};
-use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::put;
 use crate::common::program::{Lines, READY};
@@ -26,14 +22,21 @@ pub(crate) fn peer_files(hosts: &Hosts, name: &str, pair: &Pair) -> String {
     format!("--peer-client-cert-auth --peer-trusted-ca-file=ca.crt {own}")
 }
 
+/// Gives member `n` a new peer URL, through member `via`.
+async fn update(hosts: &Hosts, via: usize, n: usize, url: &str) {
+    let connection = hosts.connect(via).await;
+    let member = connection.members().await.into_iter().find(|member| member.name == format!("m{n}"));
+    let update = MemberUpdateRequest { id: member.expect("a member").id, peer_ur_ls: vec![url.into()] };
+    soon(connection.cluster().member_update(update)).await.expect("updated");
+}
+
 /// Writes at each of `members` and reads it at all of them.
 async fn agree(hosts: &Hosts, members: &[usize], value: &'static str) {
     for &writer in members {
         soon(put(&hosts.connect(writer).await, "k", value)).await;
         for &reader in members {
-            let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
-            let got = soon(KvClient::new(hosts.connect(reader).await).range(get)).await.expect("read");
-            assert_eq!(got.into_inner().kvs[0].value, value, "written at {writer}, read at {reader}");
+            let got = hosts.connect(reader).await.read("k", "").await;
+            assert_eq!(got.kvs[0].value, value, "written at {writer}, read at {reader}");
         }
     }
 }
@@ -119,15 +122,7 @@ fn a_running_cluster_moves_to_https_one_member_at_a_time() {
     hosts.until_serving(&[0, 1, 2]);
     hosts.peer_scheme = "https";
     for (n, value) in ["one", "two", "three"].into_iter().enumerate() {
-        block_on(async {
-            let mut client = ClusterClient::new(hosts.connect((n + 1) % 3).await);
-            let list =
-                soon(client.member_list(MemberListRequest { linearizable: true })).await.expect("listed");
-            let member = list.into_inner().members.into_iter().find(|member| member.name == format!("m{n}"));
-            let update =
-                MemberUpdateRequest { id: member.expect("a member").id, peer_ur_ls: vec![hosts.peer_url(n)] };
-            soon(client.member_update(update)).await.expect("updated");
-        });
+        block_on(update(&hosts, (n + 1) % 3, n, &hosts.peer_url(n)));
         hosts.stop(n);
         hosts.start(n, 3, &flags);
         block_on(agree(&hosts, &[0, 1, 2], value));
@@ -176,8 +171,7 @@ fn without_a_peer_ca_only_the_hosts_of_other_members_are_accepted() {
         hosts.logs(0, READY);
         hosts.put(0, "k", "restarted").await;
 
-        let far = MemberAddRequest { peer_ur_ls: vec!["https://127.0.0.9:1".into()], is_learner: true };
-        soon(ClusterClient::new(hosts.connect(0).await).member_add(far)).await.expect("added");
+        hosts.connect(0).await.add_member("https://127.0.0.9:1", true).await.expect("added");
         assert!(accepts(&hosts, 0, &system, Some(&own)).await);
         for (pair, reason) in [
             (None, "didn't provide a certificate"),
@@ -200,8 +194,7 @@ fn without_a_peer_ca_a_member_learns_of_a_new_host_from_its_peers() {
     block_on(async {
         hosts.stop(2);
         hosts.put(0, "k", "two").await;
-        let new = MemberAddRequest { peer_ur_ls: vec!["https://localhost:1".into()], is_learner: true };
-        soon(ClusterClient::new(hosts.connect(0).await).member_add(new)).await.expect("added");
+        hosts.connect(0).await.add_member("https://localhost:1", true).await.expect("added");
         // Neither of the two that remain can lead, so the old log stays.
         [0, 1].into_iter().for_each(|n| hosts.kill(n));
         let passive = format!("{flags} --election-timeout=50000");
@@ -222,17 +215,10 @@ fn without_a_peer_ca_the_flags_count_until_a_quorum_is_found() {
     (0..3).for_each(|n| spawn_with_system_ca(&mut hosts, n, 3, &flags));
     hosts.until_serving(&[0, 1, 2]);
     let (old, new) = (hosts.peer_url(1), hosts.peer_url(1).replace("127.0.0.1", "localhost"));
-    let update = async |hosts: &Hosts, via: usize, url: &str| {
-        let mut client = ClusterClient::new(hosts.connect(via).await);
-        let list = soon(client.member_list(MemberListRequest { linearizable: true })).await.expect("listed");
-        let member = list.into_inner().members.into_iter().find(|member| member.name == "m1");
-        let update = MemberUpdateRequest { id: member.expect("a member").id, peer_ur_ls: vec![url.into()] };
-        soon(client.member_update(update)).await.expect("updated");
-    };
     block_on(async {
         hosts.stop(2);
         hosts.put(0, "k", "two").await;
-        update(&hosts, 0, &new).await;
+        update(&hosts, 0, 1, &new).await;
         hosts.put(1, "k", "moved").await;
         [0, 1].into_iter().for_each(|n| hosts.kill(n));
         let cluster = hosts.initial_cluster(&[0, 1, 2]).replace(&old, &new);
@@ -248,7 +234,7 @@ fn without_a_peer_ca_the_flags_count_until_a_quorum_is_found() {
         hosts.put(2, "k", "a quorum").await;
 
         // Now only the flags have the host.
-        update(&hosts, 2, &old).await;
+        update(&hosts, 2, 1, &old).await;
         let former = system.issue("former", "localhost", |_| {});
         eventually("a rejection", async || (!accepts(&hosts, 2, &system, Some(&former)).await).then_some(()))
             .await;

@@ -3,34 +3,24 @@
 #![allow(clippy::disallowed_methods, reason = "tests the real binary in real time")]
 
 use std::io::Write as _;
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use server_base::protocol::pb::etcdserverpb as pb;
 use server_base::protocol::pb::keelsonpb::PolicySetRequest;
 use tonic::{Code, Status};
 
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
+use crate::common::auth::enable_auth_without_roles;
 use crate::common::clients::keelsonpb::policies_client::PoliciesClient;
 use crate::common::kv::try_put;
-use crate::common::program::{Lines, Running, keelson, member, port};
+use crate::common::program::keelson;
 use crate::common::scrape::Scrape;
-use crate::common::{Connection, page, soon};
+use crate::common::single::Single;
+use crate::common::{Connection, eventually, page, soon};
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 const TOO_MANY: &str = "etcdserver: too many requests";
-
-/// A member in its own process.
-struct Member {
-    running: Running,
-    log: Lines,
-    address: SocketAddr,
-    args: Vec<String>,
-    _dir: tempfile::TempDir,
-}
 
 /// How a command ended.
 #[derive(Debug)]
@@ -40,22 +30,7 @@ struct Outcome {
     stderr: String,
 }
 
-impl Member {
-    /// Starts a member with `flags`.
-    fn start(flags: &[&str]) -> Member {
-        let (dir, client) = (tempfile::tempdir().expect("a directory"), port());
-        let mut args = member(dir.path(), client, port());
-        args.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        let (running, log) = Running::ready(&mut keelson(&args));
-        Member { running, log, address: ([127, 0, 0, 1], client).into(), args, _dir: dir }
-    }
-
-    fn restart(self) -> Member {
-        self.running.end("TERM");
-        let (running, log) = Running::ready(&mut keelson(&self.args));
-        Member { running, log, ..self }
-    }
-
+impl Single {
     /// Runs `keelson policy` against this member.
     fn policy(&self, words: &str, stdin: &str) -> Outcome {
         run(policy(words).arg(format!("--endpoints={}", self.address)), stdin.as_bytes())
@@ -70,7 +45,7 @@ impl Member {
 
     /// Waits until the only quota is counted; returns its usage.
     async fn usage(&self) -> Value {
-        eventually(async || {
+        eventually("the count", async || {
             let usage: Value = serde_json::from_str(&self.ok("usage --json", "")).expect("JSON");
             (usage["exact"] == true).then_some(usage)
         })
@@ -79,10 +54,6 @@ impl Member {
 
     async fn put(&self, key: &str, value_bytes: usize) -> Result<(), Status> {
         soon(try_put(&self.address, key, "v".repeat(value_bytes))).await.map(drop)
-    }
-
-    async fn metrics(&self) -> Scrape {
-        Scrape::new(&page(self.address, "GET", "/metrics").await.text)
     }
 }
 
@@ -106,20 +77,9 @@ fn assert_fails(outcome: &Outcome, want: &str) {
     assert!(outcome.code == Some(1) && outcome.stderr.contains(want), "{want}: {outcome:?}");
 }
 
-async fn eventually<T>(mut check: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
-        if let Some(found) = check().await {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "the condition was not met in time");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 #[tokio::test]
 async fn a_quota_is_previewed_set_enforced_and_survives_a_restart() {
-    let member = Member::start(&[]);
+    let member = Single::start("");
     for key in ["/a/1", "/a/2", "/a/3"] {
         member.put(key, 96).await.expect("no quota yet");
     }
@@ -152,7 +112,7 @@ async fn a_quota_is_previewed_set_enforced_and_survives_a_restart() {
     assert_eq!((rejected.code(), rejected.message()), (Code::ResourceExhausted, NO_SPACE));
     member.put("/a/1", 96).await.expect("an update that does not grow");
     member.put("/b/1", 96).await.expect("another prefix");
-    let metrics = member.metrics().await;
+    let metrics = Scrape::of(member.address).await;
     for (selector, want) in [
         (r#"keelson_quota_used_bytes{prefix="/a/"}"#, 400.0),
         (r#"keelson_quota_used_keys{prefix="/a/"}"#, 4.0),
@@ -170,10 +130,10 @@ async fn a_quota_is_previewed_set_enforced_and_survives_a_restart() {
 
 #[tokio::test]
 async fn a_rate_limit_rejects_requests_without_effect() {
-    let member = Member::start(&[]);
+    let member = Single::start("");
     member.ok("set -", "rate_limits: [{prefix: /a/, requests_per_second: 1}]\nquotas: [{prefix: /a/}]");
     let mut written = 0;
-    let rejected = eventually(async || {
+    let rejected = eventually("a rejection", async || {
         let result = member.put(&format!("/a/{written}"), 1).await;
         written += u32::from(result.is_ok());
         result.err()
@@ -182,7 +142,7 @@ async fn a_rate_limit_rejects_requests_without_effect() {
     assert_eq!(member.usage().await["keys"], written);
     member.put("/b/1", 1).await.expect("another prefix");
 
-    let metrics = member.metrics().await;
+    let metrics = Scrape::of(member.address).await;
     assert_eq!(metrics.value(r#"keelson_admission_shed_total{class="default",reason="rate_limit"}"#), 1.0);
     assert_eq!(metrics.value(r#"keelson_admission_shed_total{reason="queue"}"#), 0.0);
     assert!(metrics.value(r#"keelson_admission_served_total{class="default"}"#) > f64::from(written));
@@ -196,12 +156,12 @@ async fn a_rate_limit_rejects_requests_without_effect() {
             .expect("sent");
         std::io::read_to_string(stream).expect("a response")
     };
-    eventually(async || put().contains(TOO_MANY).then_some(())).await;
+    eventually("a rejection", async || put().contains(TOO_MANY).then_some(())).await;
 }
 
 #[tokio::test]
 async fn bad_input_is_rejected_with_its_cause() {
-    let member = Member::start(&[]);
+    let member = Single::start("");
     assert!(member.ok("", "").starts_with("rules:\n"), "the default policy is active");
     for (words, stdin, want) in [
         ("set -", "", "run `keelson policy reset`"),
@@ -228,15 +188,8 @@ async fn bad_input_is_rejected_with_its_cause() {
 
 #[tokio::test]
 async fn only_root_may_use_it_and_no_policy_locks_root_out() {
-    let member = Member::start(&["--bcrypt-cost=4"]);
-    let mut auth = AuthClient::new(Connection::new(member.address).await);
-    for name in ["root", "alice"] {
-        let user = pb::AuthUserAddRequest { name: name.into(), password: "pw".into(), ..Default::default() };
-        soon(auth.user_add(user)).await.expect("added");
-    }
-    let grant = pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
-    soon(auth.user_grant_role(grant)).await.expect("granted");
-    soon(auth.auth_enable(pb::AuthEnableRequest {})).await.expect("enabled");
+    let member = Single::start("--bcrypt-cost=4");
+    enable_auth_without_roles(&member.connect().await, &[("root", Some("pw")), ("alice", Some("pw"))]).await;
 
     for words in ["show", "usage", "reset", "reset --dry-run"] {
         assert_fails(&member.policy(words, ""), "authenticate with --user");
@@ -258,19 +211,16 @@ async fn only_root_may_use_it_and_no_policy_locks_root_out() {
 async fn a_full_store_accepts_heartbeats_unless_the_alarm_is_etcds() {
     for stays in [false, true] {
         let flag = format!("--nospace-alarm-stays={stays}");
-        let member = Member::start(&[
-            "--quota-backend-bytes=4MiB",
-            "--log-segment-bytes=1MiB",
-            "--value-compression=false",
-            &flag,
-        ]);
+        let member = Single::start(&format!(
+            "--quota-backend-bytes=4MiB --log-segment-bytes=1MiB --value-compression=false {flag}"
+        ));
         let mut keys = 0..;
         let fill = async || member.put(&format!("/fill/{}", keys.next()?), 256 * 1024).await.err();
-        assert_eq!(eventually(fill).await.message(), NO_SPACE);
+        assert_eq!(eventually("a full store", fill).await.message(), NO_SPACE);
         let has_alarm = async || page(member.address, "GET", "/health").await.text.contains("NOSPACE");
-        eventually(async || has_alarm().await.then_some(())).await;
+        eventually("the alarm", async || has_alarm().await.then_some(())).await;
 
-        let mut leases = LeaseClient::new(Connection::new(member.address).await);
+        let mut leases = Connection::new(member.address).await.lease();
         let grant = soon(leases.lease_grant(pb::LeaseGrantRequest { ttl: 60, id: 0 })).await.map(drop);
         for result in [grant, member.put("/registry/leases/kube-node-lease/n1", 500).await] {
             assert_eq!(result.as_ref().err().map(Status::message), stays.then_some(NO_SPACE), "{flag}");
@@ -314,7 +264,7 @@ fn a_closed_pipe_is_no_error_but_a_full_disk_is() {
 
 #[tokio::test]
 async fn the_shown_policy_has_the_default_rules_and_can_be_set() {
-    let current = Member::start(&[]);
+    let current = Single::start("");
     let shown = current.ok("show", "");
     assert_eq!(shown.matches("kubernetes:").count(), 2, "{shown}");
     assert_eq!(current.ok("set -", &shown), "No changes.\n");

@@ -6,11 +6,20 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::common::paths;
 use crate::common::program::{Running, keelson, member, port};
+use crate::common::single::Single;
 use crate::common::surroundings::with_open_files;
 
+/// A socket that stands for the service manager.
+fn manager(socket: &Path) -> UnixDatagram {
+    let manager = UnixDatagram::bind(socket).expect("a socket");
+    manager.set_read_timeout(Some(Duration::from_secs(20))).expect("a time");
+    manager
+}
+
 /// The next notification that the service manager receives.
-fn told(manager: &UnixDatagram) -> String {
+pub(crate) fn told(manager: &UnixDatagram) -> String {
     let mut state = [0; 64];
     let len = manager.recv(&mut state).expect("the service manager hears of it");
     String::from_utf8_lossy(&state[..len]).into_owned()
@@ -32,8 +41,7 @@ fn it_is_ready_and_ends_and_comes_back_at_once() {
     let dir = tempfile::tempdir().expect("a directory");
     let (client, peer) = (port(), port());
     let socket = dir.path().join("notify");
-    let manager = UnixDatagram::bind(&socket).expect("a socket");
-    manager.set_read_timeout(Some(Duration::from_secs(20))).expect("a time");
+    let manager = manager(&socket);
     let args = member(dir.path(), client, peer);
     let (running, _) = Running::ready(keelson(&args).env("NOTIFY_SOCKET", &socket));
     while told(&manager) != "READY=1" {}
@@ -53,8 +61,7 @@ fn it_is_ready_and_ends_and_comes_back_at_once() {
 /// All paths below `dir` with their content.
 fn content(dir: &Path) -> Vec<(String, Vec<u8>)> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(dir).expect("it is there") {
-        let path = entry.expect("readable").path();
+    for path in paths(dir) {
         let name = path.display().to_string();
         if path.is_dir() {
             found.extend(content(&path));
@@ -75,10 +82,11 @@ fn what_it_refuses_it_says_and_leaves_alone() {
     let (running, _) = Running::ready(&mut keelson(&args));
     let taken = port();
     let _holder = TcpListener::bind(("127.0.0.1", taken)).expect("free");
-    let with = |args: Vec<String>, more: &[&str]| -> Vec<String> {
+    let elsewhere = |name: &str| dir.path().join(name);
+    let with = |name: &str, more: &[&str]| -> Vec<String> {
+        let args = member(&elsewhere(name), port(), port());
         args.into_iter().chain(more.iter().map(|&word| word.to_owned())).collect()
     };
-    let elsewhere = |name: &str| dir.path().join(name);
     let foreign = elsewhere("foreign");
     std::fs::create_dir_all(foreign.join("data")).expect("made");
     std::fs::write(foreign.join("data").join("checkpoint"), "precious").expect("written");
@@ -90,22 +98,14 @@ fn what_it_refuses_it_says_and_leaves_alone() {
     for (args, code, text, why) in [
         (vec!["--nonsense".to_owned()], 2, "nonsense", "no such flag"),
         (
-            with(
-                member(&elsewhere("a"), port(), port()),
-                &["--listen-client-urls=https://127.0.0.1:0", "--cert-file=a", "--key-file=b"],
-            ),
+            with("a", &["--listen-client-urls=https://127.0.0.1:0", "--cert-file=a", "--key-file=b"]),
             1,
             "TLS: a: No such file",
             "no certificate",
         ),
+        (with("b", &["--election-timeout=1"]), 1, "election-timeout", "flags that do not fit together"),
         (
-            with(member(&elsewhere("b"), port(), port()), &["--election-timeout=1"]),
-            1,
-            "election-timeout",
-            "flags that do not fit together",
-        ),
-        (
-            with(member(&elsewhere("c"), port(), port()), &["--initial-cluster-state=existing"]),
+            with("c", &["--initial-cluster-state=existing"]),
             1,
             "cannot fetch cluster info from peer urls",
             "a member that cannot start",
@@ -115,17 +115,12 @@ fn what_it_refuses_it_says_and_leaves_alone() {
         (member(&elsewhere("d"), taken, port()), 1, "cannot listen on", "two on one client port"),
         (member(&elsewhere("e"), port(), taken), 1, "cannot listen on", "two on one peer port"),
         (
-            with(member(&elsewhere("f"), port(), port()), &["--listen-client-urls=http://203.0.113.7:2379"]),
+            with("f", &["--listen-client-urls=http://203.0.113.7:2379"]),
             1,
             "cannot listen on http://203.0.113.7:2379",
             "another machine's address",
         ),
-        (
-            with(member(&elsewhere("g"), port(), port()), &[&at_socket]),
-            1,
-            "cannot listen on unix://",
-            "two on one Unix socket",
-        ),
+        (with("g", &[&at_socket]), 1, "cannot listen on unix://", "two on one Unix socket"),
         (
             member(&foreign, port(), port()),
             1,
@@ -158,19 +153,16 @@ fn what_it_refuses_it_says_and_leaves_alone() {
 /// etcd#872, etcd#2928: without free file descriptors, the server spun in accept and flooded its log.
 #[test]
 fn connections_beyond_the_files_that_there_are_wait() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let client = port();
     let metrics = port();
-    let mut limited = with_open_files(&keelson(&member(dir.path(), client, port())), 160);
-    limited.arg(format!("--listen-metrics-urls=http://127.0.0.1:{metrics}"));
-    let (running, lines) = Running::ready(&mut limited);
+    let flag = format!("--listen-metrics-urls=http://127.0.0.1:{metrics}");
+    let member = Single::start_with(|command| *command = with_open_files(command.arg(flag), 160));
     let request = b"POST /no HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n";
     let ask = |mut stream: &TcpStream| {
         stream.write_all(request).expect("sent");
         let mut answer = [0; 12];
         stream.read_exact(&mut answer).map(|()| answer)
     };
-    let connect = || TcpStream::connect(("127.0.0.1", client)).expect("the system takes it");
+    let connect = || TcpStream::connect(member.address).expect("the system takes it");
     let mut first = connect();
     let others: Vec<TcpStream> = (0..150).map(|_| connect()).collect();
     std::thread::sleep(Duration::from_millis(500));
@@ -193,8 +185,8 @@ fn connections_beyond_the_files_that_there_are_wait() {
     (&late).read_exact(&mut answer).expect("now there is");
     assert_eq!(&answer, b"HTTP/1.1 404");
     drop((first, late));
-    running.end("TERM");
-    let told = lines.rest();
+    member.process.end("TERM");
+    let told = member.log.rest();
     assert!(told.len() < 60, "{} lines: {told:?}", told.len());
 }
 
@@ -217,14 +209,11 @@ fn all_files_that_there_may_be_are_used() {
 /// An upgraded WebSocket still counts towards the connection limit.
 #[test]
 fn web_sockets_need_room_too() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let client = port();
-    let mut limited = with_open_files(&keelson(&member(dir.path(), client, port())), 160);
-    let (running, _lines) = Running::ready(&mut limited);
+    let member = Single::start_with(|command| *command = with_open_files(command, 160));
     let request = "GET /v3/watch HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
                    sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
     let open = |wait: Duration| {
-        let mut socket = TcpStream::connect(("127.0.0.1", client)).expect("the system takes it");
+        let mut socket = TcpStream::connect(member.address).expect("the system takes it");
         socket.write_all(request.as_bytes()).expect("sent");
         socket.set_read_timeout(Some(wait)).expect("a time");
         let mut answer = [0; 12];
@@ -235,29 +224,28 @@ fn web_sockets_need_room_too() {
     open(Duration::from_millis(300)).expect_err("there is no room");
     drop(sockets);
     open(Duration::from_secs(20)).expect("now there is");
-    running.end("TERM");
+    member.process.end("TERM");
 }
 
 #[test]
 fn transparent_huge_pages_are_disabled() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (running, _lines) = Running::ready(&mut keelson(&member(dir.path(), port(), port())));
-    let status = std::fs::read_to_string(format!("/proc/{}/status", running.id())).expect("Linux has it");
+    let member = Single::start("");
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", member.process.id())).expect("Linux has it");
     assert!(status.contains("THP_enabled:\t0"), "{status}");
-    running.end("TERM");
+    member.process.end("TERM");
 }
 
 #[test]
 fn memory_is_locked_or_the_log_says_what_is_missing() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let client = port();
-    let (running, lines) = Running::ready(keelson(&member(dir.path(), client, port())).arg("--memory-mlock"));
-    assert_eq!(get(client, "/health"), 200);
-    let status = std::fs::read_to_string(format!("/proc/{}/status", running.id())).expect("Linux has it");
+    let member = Single::start("--memory-mlock");
+    assert_eq!(get(member.address.port(), "/health"), 200);
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", member.process.id())).expect("Linux has it");
     let locked = status.lines().find_map(|line| line.strip_prefix("VmLck:")).expect("it is listed");
     // Which line is logged depends on the privileges of the tests.
-    lines.find(if locked.trim() == "0 kB" { "LimitMEMLOCK=infinity" } else { "locked process memory" });
-    running.end("TERM");
+    member.log.find(if locked.trim() == "0 kB" { "LimitMEMLOCK=infinity" } else { "locked process memory" });
+    member.process.end("TERM");
 }
 
 /// Installing a large snapshot takes long, and a liveness probe must not kill the member meanwhile.
@@ -287,8 +275,7 @@ fn a_member_that_waits_for_its_data_lives() {
         }
     });
     let socket = dir.path().join("notify");
-    let manager = UnixDatagram::bind(&socket).expect("a socket");
-    manager.set_read_timeout(Some(Duration::from_secs(20))).expect("a time");
+    let manager = manager(&socket);
     let mut args = member(dir.path(), port(), peer);
     args.extend([
         "--initial-cluster-state=existing".to_owned(),
@@ -307,8 +294,7 @@ fn discovery_extends_the_start_timeout() {
     let dir = tempfile::tempdir().expect("a directory");
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let socket = dir.path().join("notify");
-    let manager = UnixDatagram::bind(&socket).expect("a socket");
-    manager.set_read_timeout(Some(Duration::from_secs(20))).expect("a time");
+    let manager = manager(&socket);
     let mut args = member(dir.path(), port(), port());
     args.retain(|arg| !arg.starts_with("--initial-cluster="));
     args.push("--discovery-token=blue".to_owned());
@@ -320,9 +306,8 @@ fn discovery_extends_the_start_timeout() {
 #[cfg(target_os = "linux")]
 #[test]
 fn no_thread_that_a_client_waits_for_has_a_low_priority() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (running, _lines) = Running::ready(&mut keelson(&member(dir.path(), port(), port())));
-    let tasks = std::fs::read_dir(format!("/proc/{}/task", running.id())).expect("its threads");
+    let member = Single::start("");
+    let tasks = std::fs::read_dir(format!("/proc/{}/task", member.process.id())).expect("its threads");
     let stats = tasks.filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("stat")).ok());
     let nice = std::collections::BTreeMap::from_iter(stats.filter_map(|stat| {
         let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;

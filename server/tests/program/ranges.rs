@@ -1,45 +1,31 @@
 //! `keelson ranges` and `keelson groups`, run against a member with three raft groups.
 
-#![allow(clippy::disallowed_methods, reason = "tests the real binary in real time")]
-
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raft::Division;
 use serde_json::Value;
-use server_base::protocol::pb::etcdserverpb::PutRequest;
 
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::kv::put;
 use crate::common::program::run_at;
 use crate::common::scrape::Scrape;
-use crate::common::{Connection, Running, page, served_with, settings, soon};
-
-/// Runs `keelson` with the arguments in `words`. Returns stdout and `true` if it succeeds, or else stderr and
-/// `false`.
-fn run(running: &Running, words: &str) -> (String, bool) {
-    let outcome = run_at(running.client, &Vec::from_iter(words.split(' ')));
-    outcome.map_or_else(|stderr| (stderr, false), |stdout| (stdout, true))
-}
+use crate::common::{Running, served_with, settings, soon, within};
 
 /// Runs the command. With `Ok(part)` it must succeed and have `part` in stdout; with `Err(part)` it must fail
 /// and have `part` in stderr.
 fn check(running: &Running, words: &str, want: Result<&str, &str>) {
-    let (text, worked) = run(running, words);
-    assert_eq!(worked, want.is_ok(), "{words}: {text}");
-    let (Ok(part) | Err(part)) = want;
-    assert!(text.contains(part), "{words}: {text}");
+    match (run_at(running.client, &Vec::from_iter(words.split(' '))), want) {
+        (Ok(text), Ok(part)) | (Err(text), Err(part)) if text.contains(part) => {}
+        (outcome, _) => panic!("{words}: expected {want:?}, got {outcome:?}"),
+    }
 }
 
 /// Repeats the command until it succeeds and prints `part`.
-fn until(running: &Running, words: &str, part: &str) -> String {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
-        let (text, worked) = run(running, words);
-        if worked && text.contains(part) {
-            return text;
-        }
-        assert!(Instant::now() < deadline, "{words} does not print {part}: {text}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+async fn until(running: &Running, words: &str, part: &str) -> String {
+    let attempt = async || match run_at(running.client, &Vec::from_iter(words.split(' '))) {
+        Ok(text) if text.contains(part) => Ok(text),
+        outcome => Err(format!("{words} does not print {part}: {outcome:?}")),
+    };
+    within(Duration::from_secs(30), attempt).await
 }
 
 #[test]
@@ -80,7 +66,7 @@ fn the_policy_is_changed_and_the_reconciler_follows_its_plan() {
     let origin = settings.bootstrap.as_mut().expect("it founds a cluster");
     origin.division = Division { groups: 3, boundaries: vec!["z".to_owned()] };
     served_with(settings, dir, async |running| {
-        until(running, "ranges pause", "+ paused: true");
+        until(running, "ranges pause", "+ paused: true").await;
         let tenants = "paused: false\nsplit_bytes: 1MiB\nmerge_bytes: 0\nboundaries:\n- segments: {prefix: /t/, count: 2}\n";
         for (words, want) in [
             ("ranges pause", Ok("No changes.")),
@@ -104,18 +90,20 @@ fn the_policy_is_changed_and_the_reconciler_follows_its_plan() {
             check(running, words, want);
         }
 
-        let mut kv = KvClient::new(Connection::new(running.client).await);
         for key in ["/t/a/1", "/t/a/2", "/t/b/1", "/t/b/2"] {
-            let put = PutRequest { key: key.into(), value: vec![0; 400 << 10].into(), ..Default::default() };
-            soon(kv.put(put)).await.expect("a put");
+            soon(put(&running.client, key, vec![0; 400 << 10])).await;
         }
-        let plan: Value = serde_json::from_str(&until(running, "ranges plan --json", "split")).expect("JSON");
+        let plan: Value =
+            serde_json::from_str(&until(running, "ranges plan --json", "split").await).expect("JSON");
         assert!(plan["inactive"].as_str().is_some_and(|reason| reason.contains("paused")), "{plan}");
         check(running, "ranges plan", Ok("split at \"/t/"));
-        assert!(!run(running, "ranges").0.contains("automatic"), "nothing is done while paused");
+        assert!(
+            run_at(running.client, &["ranges"]).is_ok_and(|text| !text.contains("automatic")),
+            "nothing is done while paused"
+        );
 
         check(running, "ranges resume", Ok("+ paused: false"));
-        let listed = until(running, "ranges --json", r#""automatic":true"#);
+        let listed = until(running, "ranges --json", r#""automatic":true"#).await;
         let ranges: Vec<Value> =
             listed.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
         for range in &ranges[..2] {
@@ -123,7 +111,7 @@ fn the_policy_is_changed_and_the_reconciler_follows_its_plan() {
             assert!(range["keys"] == 2 && (700 << 10..1 << 20).contains(&bytes), "{listed}");
         }
         check(running, "ranges plan", Ok("No actions."));
-        let scrape = Scrape::new(&page(running.client, "GET", "/metrics").await.text);
+        let scrape = Scrape::of(running.client).await;
         assert_eq!(scrape.value(r#"keelson_range_actions_total{kind="split",outcome="done"}"#), 1.0);
         assert_eq!(scrape.select("keelson_raft_entries_total").len(), 3);
         assert!(scrape.select("keelson_range_bytes").is_empty(), "keys are exported only on request");

@@ -4,8 +4,6 @@ use server_base::protocol::pb::etcdserverpb::{RangeRequest, SnapshotRequest};
 use tonic::Code;
 
 use crate::common::auth::enable_auth;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::put;
 use crate::common::program::READY;
@@ -24,8 +22,8 @@ async fn a_survivor_never_serves_without_the_authentication_that_it_acknowledged
 
     let anonymous = async || {
         let get = RangeRequest { key: "k".into(), serializable: true, ..RangeRequest::default() };
-        let read = soon(KvClient::new(Connection::new(address).await).range(get)).await.expect_err("no read");
-        let mut maintenance = MaintenanceClient::new(Connection::new(address).await);
+        let read = soon(Connection::new(address).await.kv().range(get)).await.expect_err("no read");
+        let mut maintenance = Connection::new(address).await.maintenance();
         let snapshot = soon(maintenance.snapshot(SnapshotRequest {})).await.expect_err("no snapshot");
         assert_eq!((read.code(), read.message()), (snapshot.code(), snapshot.message()));
         read

@@ -8,15 +8,13 @@ use std::time::Duration;
 use prost::Message as _;
 use server_base::protocol::pb::etcdserverpb as pb;
 
-use crate::common::bolt::{items, number, saved};
-use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::bolt::{etcd_database, saved};
 use crate::common::hosts::Hosts;
-use crate::common::kv::{put, range};
-use crate::common::program::{READY, Running, keelson, port};
+use crate::common::kv::put;
+use crate::common::program::{READY, Running, fails, keelson, port};
 use crate::common::surroundings::SlowSyncs;
 use crate::common::wal::{WalFile, name};
-use crate::common::{Connection, block_on, page, served, soon};
+use crate::common::{block_on, local, page, served, soon};
 
 fn words(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()
@@ -26,6 +24,12 @@ fn words(text: &str) -> Vec<String> {
 fn run(dir: &Path, args: &str) -> Result<(), String> {
     let output = keelson(&words(args)).current_dir(dir).output().unwrap();
     if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+}
+
+/// As [`run`], but it must fail with `want` in its error output.
+#[track_caller]
+fn rejects(dir: &Path, args: &str, want: &str) {
+    fails(keelson(&words(args)).current_dir(dir), want);
 }
 
 fn start(dir: &Path, args: &str) -> Running {
@@ -39,8 +43,7 @@ fn listening(hosts: &Hosts, n: usize) -> String {
 
 /// The header of a read of all keys, and their number.
 async fn count_keys(hosts: &Hosts, n: usize) -> (pb::ResponseHeader, i64) {
-    let response =
-        soon(KvClient::new(hosts.connect(n).await).range(range("\0", "\0"))).await.unwrap().into_inner();
+    let response = hosts.connect(n).await.read("\0", "\0").await;
     (response.header.unwrap(), response.count)
 }
 
@@ -48,7 +51,7 @@ async fn count_keys(hosts: &Hosts, n: usize) -> (pb::ResponseHeader, i64) {
 pub(super) fn sources() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     served(async |running| {
-        let connection = Connection::new(running.client).await;
+        let connection = running.connect().await;
         soon(put(&connection, "old", "v".repeat(500))).await;
         std::fs::write(dir.path().join("snapshot"), saved(connection).await).unwrap();
         run(dir.path(), &format!("backup --to backup --endpoints {}", running.client)).unwrap();
@@ -64,10 +67,8 @@ fn members_restored_without_flags_become_the_cluster_of_their_first_start() {
         run(dir, &format!("restore --from backup --bump-revision 1000 --mark-compacted --data-dir {name}"))
             .unwrap();
     }
-    let error = run(dir, &hosts.flags(0, 3, "--initial-cluster-state=existing")).unwrap_err();
-    assert!(error.contains("--initial-cluster-state=new"), "{error}");
-    let error = run(dir, &hosts.flags(0, 3, "--raft-groups=3")).unwrap_err();
-    assert!(error.contains("restored or imported for --raft-groups=1"), "{error}");
+    rejects(dir, &hosts.flags(0, 3, "--initial-cluster-state=existing"), "--initial-cluster-state=new");
+    rejects(dir, &hosts.flags(0, 3, "--raft-groups=3"), "restored or imported for --raft-groups=1");
     block_on(async {
         // The second time each member is given a cluster of itself alone, which a restart ignores.
         for (round, key) in [(0, "first"), (1, "second")] {
@@ -98,8 +99,7 @@ fn a_restored_member_that_ran_alone_does_not_serve_as_one_of_several() {
     run(dir, "restore --from backup --data-dir m0").unwrap();
     start(dir, &listening(&hosts, 0)).end("TERM");
     for flags in ["", "--initial-cluster-state=existing"] {
-        let error = run(dir, &hosts.flags(0, 3, flags)).unwrap_err();
-        assert!(error.contains("has already run as a cluster of one"), "{error}");
+        rejects(dir, &hosts.flags(0, 3, flags), "has already run as a cluster of one");
     }
     for (listed, flags) in [(1, ""), (3, "--force-new-cluster"), (3, "")] {
         start(dir, &hosts.flags(0, listed, flags)).end("TERM");
@@ -120,10 +120,13 @@ fn data_imported_for_three_members_does_not_start_as_another_cluster() {
         "--mark-compacted=false",
         "--mark-compacted=false --bump-revision=5",
     ] {
-        assert!(run(dir, &format!("{import} {flags}")).unwrap_err().contains("always compacts"), "{flags}");
+        rejects(dir, &format!("{import} {flags}"), "always compacts");
     }
-    let error = run(dir, "restore --from backup --prefix a --bump-revision 5 --mark-compacted").unwrap_err();
-    assert!(error.contains("cannot be used with"), "{error}");
+    rejects(
+        dir,
+        "restore --from backup --prefix a --bump-revision 5 --mark-compacted",
+        "cannot be used with",
+    );
     std::fs::write(dir.join("snapshot.xz"), b"\xfd7zXZ\0").unwrap();
     for (args, want) in [
         ("import --from backup", "keelson restore"),
@@ -132,35 +135,18 @@ fn data_imported_for_three_members_does_not_start_as_another_cluster() {
         ("import --from /dev/null", "pipe or device"),
         ("import --from s3://bucket/snapshot", "download"),
     ] {
-        let error = run(dir, &format!("{args} --data-dir unused")).unwrap_err();
-        assert!(error.contains(want), "{args}: {error}");
+        rejects(dir, &format!("{args} --data-dir unused"), want);
     }
     run(dir, &import).unwrap();
     for args in [hosts.flags(0, 1, ""), hosts.flags(1, 3, "--data-dir=m0")] {
-        let error = run(dir, &args).unwrap_err();
-        assert!(error.contains("the data was restored or imported for --name=m0 "), "{error}");
+        rejects(dir, &args, "the data was restored or imported for --name=m0 ");
     }
-}
-
-/// The database in `snapshot`, with the index and term of its last entry.
-pub(super) fn etcd_database(snapshot: &Path) -> (Vec<u8>, u64, u64) {
-    let mut database = std::fs::read(snapshot).unwrap();
-    database.truncate(database.len() - 32);
-    let (mut buckets, mut meta) = (Vec::new(), Vec::new());
-    items(&database, number(&database, 32, 8), &mut buckets);
-    items(&database, number(&buckets.iter().find(|(name, _)| name == b"meta").unwrap().1, 0, 8), &mut meta);
-    let [index, term] = ["consistent_index", "term"].map(|name| {
-        u64::from_be_bytes(
-            meta.iter().find(|(key, _)| key == name.as_bytes()).unwrap().1[..].try_into().unwrap(),
-        )
-    });
-    (database, index, term)
 }
 
 /// Makes `dir` the data directory of an etcd with the database of `snapshot`, and one more put in its WAL.
 /// Returns both files.
 pub(super) fn etcd_directory(snapshot: &Path, dir: &Path) -> [PathBuf; 2] {
-    let (database, index, term) = etcd_database(snapshot);
+    let (database, index, term) = etcd_database(&std::fs::read(snapshot).unwrap());
     let put = pb::PutRequest { key: "logged".into(), ..Default::default() }.encode_length_delimited_to_vec();
     let mut log = WalFile::after(0);
     // Member 0xd2 of cluster 7 << 32, then a request whose field 4 is the put.
@@ -189,7 +175,7 @@ fn etcds_directory_is_imported_once_and_left_unchanged() {
     let before = content();
     let (plain, importing) = (listening(&hosts, 0), format!("{} --import-etcd-data", listening(&hosts, 0)));
     let store = dir.join("m0/keelson-store");
-    assert!(run(dir, &plain).unwrap_err().contains("--import-etcd-data"));
+    rejects(dir, &plain, "--import-etcd-data");
     assert!(!store.exists());
 
     // Leave the files of an import that was killed.
@@ -197,7 +183,7 @@ fn etcds_directory_is_imported_once_and_left_unchanged() {
     for file in ["UNFINISHED", "ETCD-SOURCE", "CURRENT", "00000001.seg"] {
         std::fs::write(store.join(file), "torn").unwrap();
     }
-    assert!(run(dir, &plain).unwrap_err().contains("--import-etcd-data"));
+    rejects(dir, &plain, "--import-etcd-data");
     block_on(async {
         let running = start(dir, &importing);
         let (header, count) = count_keys(&hosts, 0).await;
@@ -211,15 +197,15 @@ fn etcds_directory_is_imported_once_and_left_unchanged() {
         }
         assert!(content() == before);
         run(dir, "check m0").unwrap();
-        assert!(run(dir, "import --from m0 --data-dir b").unwrap_err().contains("lack all later writes"));
-        assert!(run(dir, "restore --from backup --data-dir m0").unwrap_err().contains("move both away"));
+        rejects(dir, "import --from m0 --data-dir b", "lack all later writes");
+        rejects(dir, "restore --from backup --data-dir m0", "move both away");
 
         // The same snapshot is restored again.
         #[expect(clippy::disallowed_methods, reason = "a file of etcd")]
         let database = std::fs::File::options().write(true).open(&files[0]).unwrap();
         database.set_modified(std::time::UNIX_EPOCH).unwrap();
         for args in [&importing, &plain] {
-            assert!(run(dir, args).unwrap_err().contains("has changed since it was imported"));
+            rejects(dir, args, "has changed since it was imported");
         }
         std::fs::remove_dir_all(dir.join("m0/member")).unwrap();
         let _running = start(dir, &plain);
@@ -244,7 +230,7 @@ fn an_import_passes_liveness_probes_and_leaves_no_guard_until_it_has_ended() {
             (hosts.address(0).port(), "/livez", 200),
             (hosts.peer_address(0).port(), "/", 503),
         ] {
-            assert_eq!(soon(page(([127, 0, 0, 1], port).into(), "GET", path)).await.status, want, "{path}");
+            assert_eq!(soon(page(local(port), "GET", path)).await.status, want, "{path}");
         }
         assert!(!dir.join("m0/proxy").exists(), "etcd may still return");
         disk.set_delay(Duration::ZERO);
@@ -301,7 +287,7 @@ fn etcds_wal_is_imported_from_its_own_directory() {
     etcd_directory(&dir.join("snapshot"), &dir.join("m0"));
     std::fs::rename(dir.join("m0/member/wal"), dir.join("fast")).unwrap();
     let importing = format!("{} --import-etcd-data", listening(&hosts, 0));
-    assert!(run(dir, &importing).unwrap_err().contains("set --wal-dir"));
+    rejects(dir, &importing, "set --wal-dir");
     let _running = start(dir, &format!("{importing} --wal-dir=fast"));
     block_on(async { assert_eq!(count_keys(&hosts, 0).await.1, 2) });
 }
@@ -330,8 +316,7 @@ fn a_launchers_files_survive_founding_and_joining() {
     block_on(async {
         let _founder = start(dir, &hosts.flags(0, 1, ""));
         soon(put(&hosts.connect(0).await, "key", "v".repeat(500))).await;
-        let add = pb::MemberAddRequest { peer_ur_ls: vec![hosts.peer_url(1)], is_learner: false };
-        soon(ClusterClient::new(hosts.connect(0).await).member_add(add)).await.unwrap();
+        hosts.connect(0).await.add_member(&hosts.peer_url(1), false).await.unwrap();
         let _joiner = start(dir, &hosts.flags(1, 2, "--initial-cluster-state=existing"));
         assert_eq!(count_keys(&hosts, 1).await.1, 1);
     });

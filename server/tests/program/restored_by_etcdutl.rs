@@ -6,17 +6,18 @@
 use std::process::Command;
 
 use crate::common::block_on;
+use crate::common::bolt::etcd_database;
 use crate::common::hosts::Hosts;
 use crate::common::program::READY;
 use crate::common::wal::WalFile;
-use crate::restore::{etcd_database, etcd_directory, sources, write_etcd_files};
+use crate::restore::{etcd_directory, sources, write_etcd_files};
 
 const TAKING_OVER: &str = "Keelson is taking over";
 
 /// Writes the directory `name` as `etcdutl snapshot restore` does for member `n` of the first `members`. Its key
 /// `old` has 500 times `letter`. Returns the WAL.
 fn restore(hosts: &Hosts, name: &str, (n, members): (u8, u8), letter: u8) -> WalFile {
-    let (mut database, ..) = etcd_database(&hosts.root().join("snapshot"));
+    let (mut database, ..) = etcd_database(&std::fs::read(hosts.root().join("snapshot")).unwrap());
     let find = |database: &[u8], text: &[u8]| database.windows(text.len()).position(|it| it == text).unwrap();
     let (index, value) = (find(&database, b"consistent_index") + 16, find(&database, &[b'v'; 500]));
     database[index..index + 8].copy_from_slice(&u64::from(members).to_be_bytes());
@@ -118,15 +119,13 @@ fn a_member_with_another_snapshot_or_in_a_live_cluster_takes_no_part() {
         assert_eq!(hosts.get(1, "old").await, Some("a".repeat(500)));
 
         // With the right snapshot, it is one more founder.
-        hosts.kill(2);
-        std::fs::remove_dir_all(hosts.dir(2)).unwrap();
+        hosts.lose(2);
         restore(&hosts, "m2", (2, 3), b'a');
         hosts.start(2, 3, "");
         hosts.put(2, "later", "yes").await;
 
         // Restored once more, it would forget its votes and its log.
-        hosts.kill(2);
-        std::fs::remove_dir_all(hosts.dir(2)).unwrap();
+        hosts.lose(2);
         restore(&hosts, "m2", (2, 3), b'a');
         hosts.spawn(2, 3, "");
         assert_eq!(hosts.exit_code(2), Some(1));

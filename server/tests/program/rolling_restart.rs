@@ -1,10 +1,8 @@
 //! A rolling restart that takes the leader last.
 
-use server_base::protocol::pb::etcdserverpb::StatusRequest;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::hosts::Hosts;
 use crate::common::{soon, until};
 
@@ -12,8 +10,7 @@ async fn leader_of(members: &Hosts) -> usize {
     let mut leader = None;
     until(async || {
         for n in 0..3 {
-            let mut client = MaintenanceClient::new(members.connect(n).await);
-            let status = client.status(StatusRequest {}).await.expect("a status").into_inner();
+            let status = members.connect(n).await.status().await;
             if status.header.is_some_and(|header| header.member_id == status.leader) {
                 leader = Some(n);
             }

@@ -3,20 +3,18 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::SocketAddr;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use server_base::protocol::pb::etcdserverpb::{AuthRoleAddRequest, CompactionRequest, DefragmentRequest};
+use server_base::protocol::pb::etcdserverpb::AuthRoleAddRequest;
+use server_base::protocol::pb::mvccpb::KeyValue;
 
 use crate::common::auth::enable_auth;
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::{deletion, grant, put, put_leased, range};
+use crate::common::kv::{grant, put, put_leased, range};
 use crate::common::program::{Running, keelson, member, port};
-use crate::common::{Connection, soon};
+use crate::common::single::Single;
+use crate::common::{Connection, local, paths, soon};
 
 /// Values under `plain` are not compressed, so they can be found in the files.
 const FLAGS: [&str; 4] = [
@@ -38,25 +36,18 @@ struct Store {
     keys: Keys,
 }
 
-fn address(port: u16) -> SocketAddr {
-    ([127, 0, 0, 1], port).into()
-}
-
 fn files(directory: &Path) -> Files {
-    let paths = fs::read_dir(directory).expect("listed").map(|entry| entry.expect("an entry").path());
+    let paths = paths(directory).into_iter();
     let name = |path: &Path| path.file_name().expect("a name").to_string_lossy().into_owned();
     paths.filter(|path| path.is_file()).map(|path| (name(&path), fs::read(path).expect("read"))).collect()
 }
 
 async fn keys(client: u16) -> Result<Keys, tonic::Status> {
-    let pairs = soon(KvClient::new(Connection::new(address(client)).await).range(range("\0", "\0")))
-        .await?
-        .into_inner()
-        .kvs;
-    Ok(pairs
-        .iter()
-        .map(|it| (it.key.escape_ascii().to_string(), (it.value.to_vec(), it.lease, it.mod_revision)))
-        .collect())
+    let pairs =
+        soon(Connection::new(local(client)).await.kv().range(range("\0", "\0"))).await?.into_inner().kvs;
+    let entry =
+        |it: &KeyValue| (it.key.escape_ascii().to_string(), (it.value.to_vec(), it.lease, it.mod_revision));
+    Ok(pairs.iter().map(entry).collect())
 }
 
 /// Runs `keelson salvage`. Returns its exit code, and stdout or else stderr.
@@ -71,35 +62,31 @@ fn salvage(from: &Path, target: &[String], flags: &[&str]) -> (Option<i32>, Stri
 impl Store {
     /// A killed member with writes before and after a flush. If it `compacts`, the log of the former is gone.
     async fn new(flags: &[&str], compacts: bool) -> Store {
-        let (dir, client) = (tempfile::tempdir().expect("a directory"), port());
-        let running = Running::ready(keelson(&member(dir.path(), client, port())).args(FLAGS).args(flags));
-        let connect = || Connection::new(address(client));
-        let mut kv = KvClient::new(connect().await);
-        grant(&connect().await, 7, 600).await;
+        let member = Single::start_with(|command| _ = command.args(FLAGS).args(flags));
+        let connection = member.connect().await;
+        grant(&connection, 7, 600).await;
         let role = AuthRoleAddRequest { name: "reader".into() };
-        soon(AuthClient::new(connect().await).role_add(role)).await.expect("added");
-        soon(put_leased(&kv, "leased", "v".repeat(20), 7)).await;
-        soon(put(&kv, "plain\n", "superseded".repeat(20))).await;
-        soon(put(&kv, "plain\n", "flushed-value".repeat(20))).await;
+        soon(connection.auth().role_add(role)).await.expect("added");
+        soon(put_leased(&connection, "leased", "v".repeat(20), 7)).await;
+        soon(put(&connection, "plain\n", "superseded".repeat(20))).await;
+        soon(put(&connection, "plain\n", "flushed-value".repeat(20))).await;
         // Write enough for a flush and a dictionary.
         let shared = String::from_iter((0..40u64).map(|n| (n * n * 7919 % 100_003).to_string()));
         for n in 0..600 {
-            soon(put(&kv, format!("/bulk/a/{n:0100}"), format!("{shared}{n}").repeat(20))).await;
+            soon(put(&connection, format!("/bulk/a/{n:0100}"), format!("{shared}{n}").repeat(20))).await;
         }
-        let revision = soon(put(&kv, "deleted", "v".repeat(20))).await;
+        let revision = soon(put(&connection, "deleted", "v".repeat(20))).await;
         if compacts {
-            soon(kv.compact(CompactionRequest { revision, physical: true })).await.expect("compacted");
-            soon(MaintenanceClient::new(connect().await).defragment(DefragmentRequest {}))
-                .await
-                .expect("done");
+            connection.compact(revision).await;
+            connection.defragment().await;
         }
-        soon(put(&kv, "plain-tail", "superseded".repeat(20))).await;
-        soon(put(&kv, "plain-tail", "logged-value".repeat(20))).await;
-        soon(kv.delete_range(deletion("deleted", ""))).await.expect("deleted");
-        soon(put(&kv, "z", "after the gap".repeat(20))).await;
-        let keys = keys(client).await.expect("read");
-        drop(running);
-        Store { files: files(&dir.path().join("data")), keys }
+        soon(put(&connection, "plain-tail", "superseded".repeat(20))).await;
+        soon(put(&connection, "plain-tail", "logged-value".repeat(20))).await;
+        connection.delete("deleted", "").await;
+        soon(put(&connection, "z", "after the gap".repeat(20))).await;
+        let keys = keys(member.address.port()).await.expect("read");
+        drop(member.process);
+        Store { files: files(&member.dir.path().join("data")), keys }
     }
 
     /// A copy without the files whose names contain `part`.
@@ -139,7 +126,7 @@ impl Store {
             let is_newest = self.keys.get(key).is_some_and(|newest| newest.0 == *value);
             assert!(is_newest || is_stale(&report, key), "{key} is stale, but not reported");
         }
-        assert!(soon(put(&address(client), "new", "v".repeat(20))).await > 1_000_000_000);
+        assert!(soon(put(&local(client), "new", "v".repeat(20))).await > 1_000_000_000);
         (report, served)
     }
 }
@@ -252,7 +239,7 @@ async fn authentication_is_kept_unless_its_loss_is_allowed() {
     let target = |name: &str| member(&dir.path().join(name), client, peer);
     let [old, new] = ["old/data", "new/data"].map(|name| dir.path().join(name));
     let (running, _) = Running::ready(keelson(&target("old")).args(FLAGS));
-    enable_auth(Connection::new(address(client)).await, &[("root", "root")], None).await;
+    enable_auth(Connection::new(local(client)).await, &[("root", "root")], None).await;
     assert_eq!(salvage(&old, &target("new"), &[]).0, Some(1), "the source is in use");
     drop(running);
     for (name, flags, code, want) in [
@@ -289,9 +276,9 @@ async fn authentication_is_kept_unless_its_loss_is_allowed() {
 async fn a_member_of_one_replica_set_yields_the_keys_of_that_set() {
     let flags = format!("{} --replication-factor=3 --raft-boundaries=m", FLAGS.join(" "));
     let mut hosts = Hosts::with_topology(&flags).found(6);
-    let kv = KvClient::new(hosts.connect(0).await);
-    soon(put(&kv, "a", "v".repeat(20))).await;
-    soon(put(&kv, "z", "v".repeat(20))).await;
+    let connection = hosts.connect(0).await;
+    soon(put(&connection, "a", "v".repeat(20))).await;
+    soon(put(&connection, "z", "v".repeat(20))).await;
     // A linearizable read brings a member up to date.
     keys(hosts.address(0).port()).await.expect("read");
     let (keys, mut all) = (keys(hosts.address(5).port()).await.expect("read"), Keys::new());

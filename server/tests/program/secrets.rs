@@ -3,19 +3,16 @@
 use bytes::Bytes;
 use server_base::protocol::pb::authpb::{Permission, permission::Type};
 use server_base::protocol::pb::etcdserverpb::{
-    AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
-    AuthUserChangePasswordRequest, AuthUserGrantRoleRequest, AuthenticateRequest, DefragmentRequest,
-    PutRequest, RangeRequest,
+    AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserGrantRoleRequest,
+    DefragmentRequest,
 };
 use tonic::Status;
 
-use crate::common::auth::with_token;
+use crate::common::auth::{add_user, authenticate, new_password, with_token};
 use crate::common::authority::Authority;
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::kv::{put_request, range};
 use crate::common::program::{Running, keelson, member, port};
-use crate::common::{Connection, page_with, runtime, soon};
+use crate::common::{Connection, local, page, runtime, soon};
 
 const SIGNING: &str = "what-tokens-are-signed-with";
 const PASSWORDS: [&str; 4] =
@@ -56,11 +53,10 @@ fn told(more: &[String]) -> (Vec<String>, Vec<String>) {
     runtime.block_on(async {
         let stream = authority.client(Some(&alices)).connect(client, "h2").await.expect("let in");
         let connection = Connection::over(stream).await;
-        let (mut auth, mut kv) = (AuthClient::new(connection.clone()), KvClient::new(connection.clone()));
+        let (mut auth, mut kv) = (connection.auth(), connection.kv());
         let [roots, first, second, wrong] = PASSWORDS.map(str::to_owned);
         for (name, password) in [("root", roots.clone()), ("alice", first.clone())] {
-            let add = AuthUserAddRequest { name: name.to_owned(), password, ..Default::default() };
-            soon(auth.user_add(add)).await.expect("added");
+            add_user(&connection, name, Some(&password)).await;
         }
         let grant =
             |user: &str, role: &str| AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
@@ -73,17 +69,13 @@ fn told(more: &[String]) -> (Vec<String>, Vec<String>) {
         soon(auth.auth_enable(AuthEnableRequest {})).await.expect("enabled");
 
         let mut errors: Vec<Status> = Vec::new();
-        let log_in =
-            |name: &str, password: &str| AuthenticateRequest { name: name.into(), password: password.into() };
-        errors.extend(soon(auth.authenticate(log_in("alice", &wrong))).await.err());
+        errors.extend(authenticate(&connection, "alice", &wrong).await.err());
         let mut tokens = Vec::new();
         for (name, password) in [("root", &roots), ("alice", &first)] {
-            let answer = soon(auth.authenticate(log_in(name, password))).await.expect("logged in");
-            tokens.push(answer.into_inner().token);
+            tokens.push(authenticate(&connection, name, password).await.expect("logged in"));
         }
         let (root, alice) = (&*tokens[0], &*tokens[1]);
-        let put =
-            |key: &'static str| PutRequest { key: key.into(), value: VALUE.into(), ..Default::default() };
+        let put = |key: &str| put_request(key, VALUE);
         soon(kv.put(with_token(alice, put("k")))).await.expect("hers");
         errors.extend(soon(kv.put(with_token(alice, put("other")))).await.err());
         // An invalid token that differs only in its last character is almost as sensitive.
@@ -92,20 +84,18 @@ fn told(more: &[String]) -> (Vec<String>, Vec<String>) {
         bent.push('~');
         errors.extend(soon(kv.put(with_token(&*bent, put("k")))).await.err());
         errors.extend(soon(kv.put(put("k"))).await.err());
-        let get = RangeRequest { key: "k".into(), ..Default::default() };
+        let get = range("k", "");
         soon(kv.range(with_token(alice, get))).await.expect("hers");
-        let change =
-            AuthUserChangePasswordRequest { name: "alice".into(), password: second, ..Default::default() };
+        let change = new_password("alice", &second);
         errors.extend(soon(auth.user_change_password(with_token(alice, change.clone()))).await.err());
         soon(auth.user_change_password(with_token(root, change))).await.expect("changed");
         errors.extend(soon(kv.put(with_token(alice, put("k")))).await.err());
-        let mut maintenance = MaintenanceClient::new(connection.clone());
+        let mut maintenance = connection.maintenance();
         errors.extend(soon(maintenance.defragment(with_token(alice, DefragmentRequest {}))).await.err());
         assert_eq!(errors.len(), 7, "{errors:?}");
         told.extend(errors.iter().map(|error| format!("{error:?}")));
 
-        let stream = tokio::net::TcpStream::connect(("127.0.0.1", metrics)).await.expect("it listens");
-        let page = page_with(stream, "GET", "/metrics", &[("host", "a")]).await;
+        let page = page(local(metrics), "GET", "/metrics").await;
         assert!(page.text.contains("grpc_server_handling_seconds"), "all that there is");
         told.extend(page.text.lines().map(str::to_owned));
         for token in tokens {

@@ -1,19 +1,16 @@
 //! `keelson sets`, run against processes: three members grow to six, and shrink again.
 
-#![allow(clippy::disallowed_methods, reason = "tests the real binary in real time")]
-
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use server_base::protocol::pb::etcdserverpb::{CompactionRequest, PutRequest};
 
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::range;
 use crate::common::program::{keelson, outcome};
 use crate::common::scrape::Scrape;
-use crate::common::{Connection, page, soon};
+use crate::common::{Connection, soon, within};
 
 /// What a command prints on stdout and stderr, as `Ok` if it succeeds.
 fn run(endpoint: SocketAddr, words: &str) -> Result<String, String> {
@@ -33,22 +30,19 @@ fn check(endpoint: SocketAddr, steps: &[(&str, Result<&str, &str>)]) {
 }
 
 /// Repeats a command until it succeeds and prints `part`.
-fn until(endpoint: SocketAddr, words: &str, part: &str) -> String {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
-        match run(endpoint, words) {
-            Ok(text) if text.contains(part) => return text,
-            outcome => assert!(Instant::now() < deadline, "{words} does not print {part}: {outcome:?}"),
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
+async fn until(endpoint: SocketAddr, words: &str, part: &str) -> String {
+    let attempt = async || match run(endpoint, words) {
+        Ok(text) if text.contains(part) => Ok(text),
+        outcome => Err(format!("{words} does not print {part}: {outcome:?}")),
+    };
+    within(Duration::from_secs(30), attempt).await
 }
 
 #[tokio::test]
 async fn three_members_grow_to_six_and_shrink_again() {
     let mut members = Hosts::with_topology("").found(3);
     let (old, new) = (members.address(0), members.address(4));
-    let mut kv = KvClient::new(Connection::new(old).await);
+    let mut kv = Connection::new(old).await.kv();
     let put = |key: String| PutRequest { key: key.into(), value: vec![7; 600].into(), ..Default::default() };
     for key in (0..10).flat_map(|n| [format!("a{n}"), format!("m{n}")]) {
         soon(kv.put(put(key))).await.expect("a put");
@@ -56,7 +50,7 @@ async fn three_members_grow_to_six_and_shrink_again() {
     let all = range("a", "z");
     let before = soon(kv.range(all.clone())).await.expect("a list").into_inner().kvs;
 
-    until(old, "sets pause", "Moves are paused");
+    until(old, "sets pause", "Moves are paused").await;
     let [d, e, f, g] = [3, 4, 5, 6].map(|n| members.peer_url(n));
     let add = format!("sets add m3={d} m4={e} m5={f}");
     check(
@@ -73,8 +67,8 @@ async fn three_members_grow_to_six_and_shrink_again() {
         ],
     );
     // The command fails until the members have been connected for a while.
-    until(old, &add, "added to set 1");
-    let added: Value = serde_json::from_str(&until(old, &format!("{add} --json"), "")).expect("JSON");
+    until(old, &add, "added to set 1").await;
+    let added: Value = serde_json::from_str(&until(old, &format!("{add} --json"), "").await).expect("JSON");
     check(old, &[("sets", Ok("Set 1 gets its first group once"))]);
     let flags = |n: usize| {
         serde_json::from_value::<Vec<String>>(added["members"][n]["flags"].clone()).expect("flags").join(" ")
@@ -84,11 +78,11 @@ async fn three_members_grow_to_six_and_shrink_again() {
         members.spawn_command(n, &mut members.keelson(&flags));
     }
     members.until_serving(&[3, 4, 5]);
-    until(old, "sets --json", r#""groups":[2]"#);
+    until(old, "sets --json", r#""groups":[2]"#).await;
 
     check(new, &[("ranges split --at m", Ok("m              the end  1"))]);
     // The count comes from a member of set 0, which may apply the split later.
-    until(new, "ranges", "m              the end  1      10");
+    until(new, "ranges", "m              the end  1      10").await;
     check(
         new,
         &[
@@ -96,7 +90,7 @@ async fn three_members_grow_to_six_and_shrink_again() {
             ("sets moves", Ok("m     the end  0           1           2      0")),
         ],
     );
-    let scrape = Scrape::new(&page(new, "GET", "/metrics").await.text);
+    let scrape = Scrape::of(new).await;
     for name in ["keelson_set_id", "keelson_set_moves", "keelson_set_moves_paused"] {
         assert_eq!(scrape.value(name), 1.0, "{name}");
     }
@@ -114,8 +108,8 @@ async fn three_members_grow_to_six_and_shrink_again() {
             ("sets rate 1MiB", Ok("1.0 MiB/s")),
         ],
     );
-    until(old, "sets add-group 1", "Group 3 added to set 1");
-    until(old, &format!("sets add-member 1 m6={g} --learner"), "--name=m6");
+    until(old, "sets add-group 1", "Group 3 added to set 1").await;
+    until(old, &format!("sets add-member 1 m6={g} --learner"), "--name=m6").await;
     check(
         old,
         &[
@@ -123,12 +117,12 @@ async fn three_members_grow_to_six_and_shrink_again() {
             ("sets remove 1", Err("etcdctl compact 22")),
         ],
     );
-    let listed = soon(KvClient::new(Connection::new(new).await).range(all.clone())).await;
+    let listed = soon(Connection::new(new).await.kv().range(all.clone())).await;
     assert_eq!(listed.expect("a list").into_inner().kvs, before);
 
     soon(kv.put(put("z".to_owned()))).await.expect("a put");
     soon(kv.compact(CompactionRequest { revision: 22, physical: false })).await.expect("a compaction");
     check(old, &[("sets", Ok("removable"))]);
-    assert_eq!(until(old, "sets remove 1 --json", r#""keys":21"#).lines().count(), 1);
+    assert_eq!(until(old, "sets remove 1 --json", r#""keys":21"#).await.lines().count(), 1);
     assert_eq!(soon(kv.range(all)).await.expect("a list").into_inner().kvs, before);
 }

@@ -5,22 +5,15 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, stream};
-use server_base::protocol::pb::etcdserverpb::watch_request::RequestUnion;
-use server_base::protocol::pb::etcdserverpb::{
-    LeaseGrantRequest, LeaseKeepAliveRequest, StatusRequest, WatchCreateRequest, WatchRequest,
-};
+use server_base::protocol::pb::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::Code;
 use tonic::body::Body;
 use tower::Service as _;
 
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::clients::etcdserverpb::watch_client::WatchClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::{put, try_put};
+use crate::common::kv::{open_watch, put, try_put, watch_of};
 use crate::common::program::{READY, Running};
 use crate::common::surroundings::SlowSyncs;
 use crate::common::{Connection, page, soon, until};
@@ -44,11 +37,9 @@ async fn a_member_with_a_stalled_disk_sheds_its_clients_until_it_has_caught_up()
     hosts.start_together(&[0, 1], 3, "");
     let (_follower, lines) = Running::ready(syncs.apply(&mut hosts.command(2, 3, "")));
     let (idle, watching) = (Connection::new(stalled).await, Connection::new(stalled).await);
-    let create = RequestUnion::CreateRequest(WatchCreateRequest { key: "k".into(), ..Default::default() });
-    let requests = stream::iter([WatchRequest { request_union: Some(create) }]).chain(stream::pending());
-    let mut watch = soon(WatchClient::new(watching).watch(requests)).await.unwrap().into_inner();
-    assert!(soon(watch.message()).await.unwrap().unwrap().created);
-    let mut leases = LeaseClient::new(Connection::new(stalled).await);
+    let mut watch = open_watch(&watching, watch_of("k", "")).await;
+    drop(watching);
+    let mut leases = Connection::new(stalled).await.lease();
     let id = soon(leases.lease_grant(LeaseGrantRequest { ttl: 600, id: 0 })).await.unwrap().into_inner().id;
     let (renew, renewals) = tokio::sync::mpsc::unbounded_channel();
     let renewals = tokio_stream::wrappers::UnboundedReceiverStream::new(renewals);
@@ -68,7 +59,7 @@ async fn a_member_with_a_stalled_disk_sheds_its_clients_until_it_has_caught_up()
     assert_eq!(soon(page(stalled, "GET", "/readyz")).await.status, 503);
     let eager = Connection::new(stalled).await;
     assert!(serves_metrics(&eager).await, "also over HTTP/2");
-    soon(MaintenanceClient::new(eager.clone()).status(StatusRequest {})).await.unwrap();
+    eager.status().await;
     let rejected = soon(try_put(&eager, "k", "")).await.unwrap_err();
     assert!(rejected.message().contains("use another endpoint"), "{rejected}");
     until(async || !serves_metrics(&eager).await).await;
@@ -93,13 +84,12 @@ async fn a_keepalive_that_requires_a_leader_outlasts_the_stalled_disk_of_a_forme
     hosts.until_serving(&[0, 1, 2]);
     let mut statuses = Vec::new();
     for n in 0..3 {
-        let mut maintenance = MaintenanceClient::new(hosts.connect(n).await);
-        statuses.push(soon(maintenance.status(StatusRequest {})).await.unwrap().into_inner());
+        statuses.push(hosts.connect(n).await.status().await);
     }
     let leader =
         statuses.iter().position(|status| status.header.unwrap().member_id == statuses[0].leader).unwrap();
 
-    let mut leases = LeaseClient::new(hosts.connect(leader).await);
+    let mut leases = hosts.connect(leader).await.lease();
     let id = soon(leases.lease_grant(LeaseGrantRequest { ttl: 600, id: 0 })).await.unwrap().into_inner().id;
     let (renew, renewals) = tokio::sync::mpsc::unbounded_channel();
     let mut request = tonic::Request::new(tokio_stream::wrappers::UnboundedReceiverStream::new(renewals));

@@ -1,22 +1,20 @@
 //! `keelson du` and `keelson history`, and the metrics of space, backups and certificates.
 
-#![allow(clippy::disallowed_methods, reason = "tests the real binary in real time")]
-
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use server_base::protocol::pb::etcdserverpb::{CompactionRequest, SnapshotRequest};
+use server_base::protocol::pb::etcdserverpb::CompactionRequest;
 use server_base::protocol::pb::keelsonpb::SpaceUsageRequest;
+use server_base::settings::Settings;
 
 use crate::common::authority::Authority;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::bolt::saved;
 use crate::common::clients::keelsonpb::space_client::SpaceClient;
 use crate::common::kv::{deletion, put};
 use crate::common::program::{Running, keelson, member, port, run_at};
-use crate::common::{Connection, page, served, served_with, settings, soon};
+use crate::common::{Connection, local, page, served, served_as, soon, within};
 
 fn run_json(address: SocketAddr, words: &[&str]) -> Value {
     serde_json::from_str(&run_at(address, &[words, &["--json"]].concat()).expect("it works")).expect("JSON")
@@ -24,16 +22,12 @@ fn run_json(address: SocketAddr, words: &[&str]) -> Value {
 
 /// Scrapes until `series` has a value that `is_wanted`. Returns that scrape.
 async fn until_metric(address: SocketAddr, series: &str, is_wanted: impl Fn(i64) -> bool) -> String {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    loop {
+    let attempt = async || {
         let text = page(address, "GET", "/metrics").await.text;
         let value = text.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok());
-        if value.is_some_and(&is_wanted) {
-            return text;
-        }
-        assert!(Instant::now() < deadline, "{series} is {value:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        if value.is_some_and(&is_wanted) { Ok(text) } else { Err(format!("{series} is {value:?}")) }
+    };
+    within(Duration::from_secs(20), attempt).await
 }
 
 #[test]
@@ -116,12 +110,11 @@ SIZE     VERSION  LARGEST KEYS
 
 #[test]
 fn history_lists_versions_with_their_times() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let mut settings = settings(dir.path());
-    settings.wall_clock = || Timestamp::now().as_millisecond().cast_unsigned();
-    served_with(settings, dir, async |running| {
+    let adjust =
+        |settings: &mut Settings| settings.wall_clock = || Timestamp::now().as_millisecond().cast_unsigned();
+    served_as(adjust, async |running| {
         let (address, began) = (running.client, Timestamp::now().as_millisecond());
-        let mut kv = KvClient::new(Connection::new(address).await);
+        let mut kv = Connection::new(address).await.kv();
         soon(put(&address, b"a", "v")).await;
         soon(put(&address, b"a", "v".repeat(2048))).await;
         soon(kv.delete_range(deletion("a", ""))).await.expect("deleted");
@@ -165,10 +158,7 @@ fn a_finished_backup_sets_its_metric() {
         until_metric(address, &series("incremental"), |time| time >= began).await;
 
         until_metric(address, &series("snapshot"), |time| time == 0).await;
-        let mut maintenance = MaintenanceClient::new(Connection::new(address).await);
-        let mut chunks =
-            soon(maintenance.snapshot(SnapshotRequest {})).await.expect("a snapshot").into_inner();
-        while soon(chunks.message()).await.expect("a chunk").is_some() {}
+        saved(running.connect().await).await;
         until_metric(address, &series("snapshot"), |time| time >= began).await;
     });
 }
@@ -185,7 +175,7 @@ async fn the_expiry_of_a_certificate_follows_its_file() {
     let mut command = keelson(&member(dir.path(), client, port()));
     let _running =
         Running::ready(command.arg("--peer-cert-file").arg(certificate).arg("--peer-key-file").arg(key));
-    let address = ([127, 0, 0, 1], client).into();
+    let address = local(client);
     let series = r#"keelson_certificate_expiry_timestamp_seconds{certificate="serving",port="peer"}"#;
     until_metric(address, series, |time| time == expiry).await;
     let (_, renewed) = issue(2101);

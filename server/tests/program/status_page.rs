@@ -1,9 +1,6 @@
 //! The status page's port: who gets its data, and what the data says. `scripts/tests/status-page/check.sh`
 //! tests the page in a browser.
 
-use std::path::Path;
-use std::time::Duration;
-
 use serde_json::{Value, json};
 use server_base::protocol::pb::etcdserverpb::PutRequest;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -11,11 +8,11 @@ use tokio::net::TcpStream;
 
 use crate::common::auth::enable_auth;
 use crate::common::authority::Authority;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::put;
-use crate::common::program::{READY, Running, keelson, member, port};
-use crate::common::{Connection, Page, page_with, soon, until};
+use crate::common::kv::{put, try_put};
+use crate::common::program::{READY, keelson, port, run_at, succeeds};
+use crate::common::single::Single;
+use crate::common::{Connection, Page, eventually, local, page_with, soon, until};
 
 const DATA: [&str; 6] =
     ["/api/cluster", "/api/sets", "/api/ranges", "/api/samples", "/api/space", "/api/activity"];
@@ -24,14 +21,14 @@ const USERS: [(&str, &str); 2] = [("root", "root"), ("alice", "alice")];
 const LOCAL: (&str, &str) = ("host", "localhost");
 
 /// Starts a member with a status page; returns it with its client port and its status port.
-fn start(dir: &Path, scheme: &str, more: &[String]) -> (Running, u16, u16) {
+fn start(scheme: &str, more: &[String]) -> (Single, u16, u16) {
     let (client, status) = (port(), port());
-    let mut args = member(dir, client, port());
-    args.push(format!("--listen-client-urls={scheme}://127.0.0.1:{client}"));
-    args.push(format!("--listen-status-urls={scheme}://127.0.0.1:{status}"));
-    args.push("--bcrypt-cost=4".to_owned());
-    args.extend_from_slice(more);
-    (Running::ready(&mut keelson(&args)).0, client, status)
+    let member = Single::start_with(|command| {
+        command.arg(format!("--listen-client-urls={scheme}://127.0.0.1:{client}"));
+        command.arg(format!("--listen-status-urls={scheme}://127.0.0.1:{status}"));
+        command.arg("--bcrypt-cost=4").args(more);
+    });
+    (member, client, status)
 }
 
 async fn connect(port: u16) -> TcpStream {
@@ -64,8 +61,7 @@ async fn log_in(port: u16, user: &str, password: &str) -> Result<String, String>
 
 #[tokio::test]
 async fn the_port_shows_keys_as_text_and_serves_nothing_else() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (_running, client, status) = start(dir.path(), "http", &[]);
+    let (_running, client, status) = start("http", &[]);
     soon(put(&Connection::over(connect(client).await).await, b"/\xff\x1b/a", "top secret")).await;
 
     let space = get_json(status, "/api/space?prefix=/%5Cxff").await;
@@ -88,17 +84,14 @@ async fn the_port_shows_keys_as_text_and_serves_nothing_else() {
     ] {
         assert_eq!(get(port, path, ("host", host)).await.status, want, "{why}");
     }
-    let put = PutRequest { key: "a".into(), ..Default::default() };
-    let mut grpc = KvClient::new(Connection::over(connect(status).await).await);
-    soon(grpc.put(put)).await.expect_err("no gRPC");
+    soon(try_put(&local(status), "a", "")).await.expect_err("no gRPC");
 }
 
 #[tokio::test]
 async fn letters_of_any_script_are_escaped_only_for_programs() {
     const SHOWN: &str = r"/größe/設定\x1b";
-    let dir = tempfile::tempdir().expect("a directory");
-    let (_running, client, status) = start(dir.path(), "http", &[]);
-    let mut kv = KvClient::new(Connection::over(connect(client).await).await);
+    let (_running, client, status) = start("http", &[]);
+    let mut kv = Connection::over(connect(client).await).await.kv();
     let put = PutRequest { key: "/größe/設定\x1b".into(), value: "v".into(), ..Default::default() };
     // Activity covers only the last seconds.
     until(async || {
@@ -112,16 +105,15 @@ async fn letters_of_any_script_are_escaped_only_for_programs() {
             soon(kv.put(put.clone())).await.expect("written");
             let mut command = keelson(&[]);
             command.args(words.split(' ')).args(format).arg(format!("--endpoints=127.0.0.1:{client}"));
-            let output = command.output().expect("it runs");
-            assert!(String::from_utf8_lossy(&output.stdout).contains(want), "{words}: {output:?}");
+            let text = succeeds(&mut command);
+            assert!(text.contains(want), "{words}: {text}");
         }
     }
 }
 
 #[tokio::test]
 async fn with_authentication_only_root_gets_data() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (_running, client, status) = start(dir.path(), "http", &[]);
+    let (_running, client, status) = start("http", &[]);
     // What was cached before must not be served either.
     get_json(status, "/api/space").await;
     enable_auth(Connection::over(connect(client).await).await, &USERS, None).await;
@@ -152,15 +144,10 @@ async fn client_certificates_apply_as_on_the_client_port() {
         format!("--trusted-ca-file={}", ca.display()),
         "--client-cert-auth".to_owned(),
     ];
-    let (_running, client, status) = start(dir.path(), "https", &flags);
+    let (_running, client, status) = start("https", &flags);
     let user = |name| authority.client(Some(&authority.issue(name, "a.local", |_| {})));
-    enable_auth(
-        Connection::over(user("root").connect(client, "h2").await.expect("accepted")).await,
-        &USERS,
-        None,
-    )
-    .await;
-
+    let stream = user("root").connect(client, "h2").await.expect("accepted");
+    enable_auth(Connection::over(stream).await, &USERS, None).await;
     for (name, want) in [("root", 200), ("alice", 403), ("", 401)] {
         let stream = user(name).connect(status, "http/1.1").await.expect("accepted");
         let page = soon(page_with(stream, "GET", "/api/cluster", &[("host", "any.example")])).await;
@@ -188,24 +175,15 @@ async fn members_report_their_state_and_a_missing_one_is_named() {
     }
     hosts.logs(0, READY);
     let other_member = async || get_json(status[0], "/api/cluster").await["members"][1].take();
-    let other = soon(async {
-        loop {
-            let other = other_member().await;
-            if other["name"] == "m1" && other["missing"].is_null() {
-                return other;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    });
-    let other = other.await;
+    let is_present = |other: &Value| other["name"] == "m1" && other["missing"].is_null();
+    let other =
+        soon(eventually("the other member", async || Some(other_member().await).filter(is_present))).await;
     assert_eq!(other["state"]["quota_bytes"], 2u64 << 30, "its own quota");
     assert_eq!(other["lag_revisions"], 0);
     assert!(other["state"]["disk_bytes"].as_u64() > Some(0), "{other}");
 
     assert_eq!(other["dates"], json!({"last_backup_seconds": null, "certificate_expiry_seconds": null}));
-    let mut backup = keelson(&["backup".to_owned(), format!("--endpoints={}", hosts.address(1))]);
-    let output = backup.arg("--to").arg(hosts.root().join("backups")).output().expect("it runs");
-    assert!(output.status.success(), "{output:?}");
+    succeeds(&mut hosts.keelson(&format!("backup --endpoints={} --to backups", hosts.address(1))));
     until(async || other_member().await["dates"]["last_backup_seconds"].as_u64() > Some(1_700_000_000)).await;
 
     hosts.kill(1);
@@ -224,9 +202,7 @@ async fn sets_and_moves_are_shown_also_while_a_set_is_down() {
     hosts.start_together(&[1, 2, 3, 4, 5], 6, "");
     hosts.logs(0, READY);
     for words in ["sets pause", "ranges move m --to=1"] {
-        let mut command = keelson(&[]);
-        command.args(words.split(' ')).arg(format!("--endpoints={}", hosts.address(0)));
-        until(async || command.output().expect("it runs").status.success()).await;
+        until(async || run_at(hosts.address(0), &Vec::from_iter(words.split(' '))).is_ok()).await;
     }
     until(async || get_json(status, "/api/sets").await["sets"][1]["state"] == "active").await;
     (3..6).for_each(|n| hosts.kill(n));

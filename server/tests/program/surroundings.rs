@@ -1,27 +1,22 @@
 //! The reserved ports and the bad surroundings of `common` take effect on a real member.
 
 use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::pin::pin;
 use std::time::Duration;
 
-use server_base::protocol::pb::etcdserverpb::RangeRequest;
 use socket2::{Domain, Socket, Type};
 use tokio::time::{Instant, timeout};
 
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::kv::put;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::scrape::Scrape;
+use crate::common::single::Single;
 use crate::common::surroundings::{Proxy, SlowSyncs, with_open_files};
-use crate::common::{Connection, page, soon};
+use crate::common::{Connection, local, soon};
 
 const DELAY: Duration = Duration::from_millis(300);
 const STALL: Duration = Duration::from_secs(3600);
-
-fn address() -> SocketAddr {
-    ([127, 0, 0, 1], port()).into()
-}
 
 /// Returns how long the put took.
 async fn timed_put(connection: &Connection, len: usize) -> Duration {
@@ -32,7 +27,7 @@ async fn timed_put(connection: &Connection, len: usize) -> Duration {
 
 #[test]
 fn a_port_stays_reserved_while_its_member_is_down() {
-    let (dir, client) = (tempfile::tempdir().unwrap(), address());
+    let (dir, client) = (tempfile::tempdir().unwrap(), local(port()));
     let mut command = keelson(&member(dir.path(), client.port(), port()));
     for _ in 0..2 {
         let other = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
@@ -44,9 +39,8 @@ fn a_port_stays_reserved_while_its_member_is_down() {
 
 #[tokio::test]
 async fn the_proxy_delays_connections_and_bytes() {
-    let (dir, client) = (tempfile::tempdir().unwrap(), port());
-    let _running = Running::ready(&mut keelson(&member(dir.path(), client, port())));
-    let proxy = Proxy::to(client);
+    let member = Single::start("");
+    let proxy = Proxy::to(member.address.port());
     proxy.set_connect_delay(DELAY);
     let start = Instant::now();
     let connection = Connection::new(proxy.address()).await;
@@ -71,29 +65,25 @@ async fn the_proxy_delays_connections_and_bytes() {
 
 #[tokio::test]
 async fn slow_syncs_delay_writes_but_not_reads() {
-    let (dir, client, syncs) = (tempfile::tempdir().unwrap(), address(), SlowSyncs::new(Duration::ZERO));
-    let _running = Running::ready(syncs.apply(&mut keelson(&member(dir.path(), client.port(), port()))));
-    let connection = Connection::new(client).await;
+    let syncs = SlowSyncs::new(Duration::ZERO);
+    let member = Single::start_with(|command| _ = syncs.apply(command));
+    let connection = member.connect().await;
     syncs.set_delay(DELAY);
     assert!(timed_put(&connection, 1).await >= DELAY);
 
     syncs.set_delay(STALL);
     let mut held = pin!(timed_put(&connection, 2));
     timeout(3 * DELAY, &mut held).await.expect_err("it is not synced");
-    let get = RangeRequest { key: "k".into(), ..Default::default() };
-    let found = soon(KvClient::new(connection.clone()).range(get)).await.unwrap().into_inner();
-    assert_eq!(found.kvs[0].value, "v");
+    assert_eq!(connection.read("k", "").await.kvs[0].value, "v");
     syncs.set_delay(Duration::ZERO);
     held.await;
 }
 
 #[tokio::test]
 async fn the_limit_on_open_files_holds_and_combines_with_slow_syncs() {
-    let (dir, client, syncs) = (tempfile::tempdir().unwrap(), address(), SlowSyncs::new(Duration::ZERO));
-    let mut command = keelson(&member(dir.path(), client.port(), port()));
-    let _running = Running::ready(&mut with_open_files(syncs.apply(&mut command), 400));
-    let metrics = soon(page(client, "GET", "/metrics")).await;
-    assert_eq!(Scrape::new(&metrics.text).value("process_max_fds"), 400.0);
+    let syncs = SlowSyncs::new(Duration::ZERO);
+    let member = Single::start_with(|command| *command = with_open_files(syncs.apply(command), 400));
+    assert_eq!(soon(Scrape::of(member.address)).await.value("process_max_fds"), 400.0);
     syncs.set_delay(DELAY);
-    assert!(timed_put(&Connection::new(client).await, 1).await >= DELAY);
+    assert!(timed_put(&member.connect().await, 1).await >= DELAY);
 }

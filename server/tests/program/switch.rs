@@ -9,16 +9,14 @@ use server_base::protocol::pb::etcdserverpb as pb;
 use server_base::protocol::pb::keelsonpb::GroupListRequest;
 
 use crate::common::authority::Authority;
-use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::bolt::etcd_database;
 use crate::common::clients::keelsonpb::groups_client::GroupsClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::put;
-use crate::common::program::{Lines, READY, Running};
+use crate::common::kv::{put, range};
+use crate::common::program::{Lines, READY, Running, succeeds};
 use crate::common::wal::WalFile;
 use crate::common::{block_on, soon, until};
-use crate::restore::{etcd_database, sources, write_etcd_files};
+use crate::restore::{sources, write_etcd_files};
 
 const VOTED: &str = "voted for the newest etcd log";
 const GROUPS: &str = "--raft-groups=3 --raft-boundaries=b,c";
@@ -49,7 +47,8 @@ impl Etcd {
     /// Writes a WAL that replaces the database's member with these. In `log`, a letter is a put of that key,
     /// `+` starts a term, and `|` is the commit index.
     fn write(&mut self, id: u8, log: &str) {
-        let (database, mut index, mut term) = etcd_database(&self.hosts.root().join("snapshot"));
+        let (database, mut index, mut term) =
+            etcd_database(&std::fs::read(self.hosts.root().join("snapshot")).unwrap());
         let mut wal = WalFile::after(0);
         wal.record(1, Some(vec![0x08, id, 0x10, 0x80, 0x80, 0x80, 0x80, 0x70]));
         let additions = (1..).take(self.members).map(|id: u8| {
@@ -89,15 +88,9 @@ impl Etcd {
     fn serves(&self, id: u8, (_, lines): &(Running, Lines), want: &str) {
         lines.find(READY);
         block_on(async {
-            let serializable = id > self.voters;
-            let range = pb::RangeRequest {
-                key: "a".into(),
-                range_end: "o".into(),
-                serializable,
-                ..Default::default()
-            };
-            let mut kv = KvClient::new(self.hosts.connect(id.into()).await);
-            let response = soon(kv.range(range)).await.unwrap().into_inner();
+            let request = pb::RangeRequest { serializable: id > self.voters, ..range("a", "o") };
+            let response =
+                soon(self.hosts.connect(id.into()).await.kv().range(request)).await.unwrap().into_inner();
             let keys: String = response.kvs.iter().map(|pair| char::from(pair.key[0])).collect();
             assert_eq!((response.header.unwrap().member_id, &keys[..]), (id.into(), want));
         });
@@ -147,9 +140,8 @@ fn the_newest_log_of_a_majority_is_served_and_a_late_member_does_not_override_it
     early.iter().for_each(|(id, member)| etcd.serves(*id, member, "abc"));
     block_on(async {
         soon(put(&etcd.hosts.connect(2).await, "e", "v".repeat(500))).await;
-        let mut cluster = ClusterClient::new(etcd.hosts.connect(1).await);
-        let list = soon(cluster.member_list(pb::MemberListRequest { linearizable: true })).await.unwrap();
-        let learners: Vec<_> = list.get_ref().members.iter().map(|member| member.is_learner).collect();
+        let members = etcd.hosts.connect(1).await.members().await;
+        let learners = Vec::from_iter(members.iter().map(|member| member.is_learner));
         assert_eq!(learners, [false, false, false, false, false, true]);
     });
     etcd.serves(4, &etcd.start(4), "abce");
@@ -229,11 +221,9 @@ fn a_defragmentation_reports_etcds_files_until_they_are_deleted() {
     let erase = || {
         block_on(async {
             let connection = etcd.hosts.connect(1).await;
-            let mut kv = KvClient::new(connection.clone());
-            let put = soon(kv.put(pb::PutRequest { key: "a".into(), ..Default::default() })).await.unwrap();
-            let revision = put.into_inner().header.unwrap().revision;
-            soon(kv.compact(pb::CompactionRequest { revision, physical: false })).await.unwrap();
-            soon(MaintenanceClient::new(connection).defragment(pb::DefragmentRequest {})).await.unwrap();
+            let revision = soon(put(&connection, "a", "")).await;
+            soon(connection.kv().compact(pb::CompactionRequest { revision, physical: false })).await.unwrap();
+            connection.defragment().await;
         });
         lines.find("compacted values")
     };
@@ -270,12 +260,8 @@ fn a_cluster_switches_into_raft_groups_without_its_learner_and_a_late_voter() {
     etcd.writes_to_three_groups(3);
     block_on(async {
         let revision = soon(put(&etcd.hosts.connect(3).await, "b", "v".repeat(500))).await;
-        let mut learner = MaintenanceClient::new(etcd.hosts.connect(4).await);
-        until(async || {
-            learner.status(pb::StatusRequest {}).await.unwrap().into_inner().header.unwrap().revision
-                == revision
-        })
-        .await;
+        let learner = etcd.hosts.connect(4).await;
+        until(async || learner.status().await.header.unwrap().revision == revision).await;
     });
 }
 
@@ -319,10 +305,7 @@ fn the_store_from_before_a_recovery_starts_again_beside_etcds_files() {
     etcd.serves(1, &member, "a");
     block_on(async { _ = soon(put(&etcd.hosts.connect(1).await, "b", "v".repeat(500))).await });
     drop(member);
-    let run = |words: &str| {
-        let output = etcd.hosts.keelson(words).output().unwrap();
-        assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
-    };
+    let run = |words: &str| succeeds(&mut etcd.hosts.keelson(words));
     run("recover --data-dir m1");
     run("recover --data-dir m1 --undo");
     etcd.serves(1, &etcd.start(1), "ab");

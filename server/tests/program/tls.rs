@@ -1,38 +1,69 @@
 //! Client TLS: which clients are accepted, how rejections are logged, and certificate reloads.
 
-use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
 use rcgen::{ExtendedKeyUsagePurpose, SerialNumber, date_time_ymd};
-use server_base::protocol::pb::authpb::UserAddOptions;
-use server_base::protocol::pb::etcdserverpb::{
-    AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest, RangeRequest,
-    WatchCreateRequest,
-};
+use server_base::protocol::pb::etcdserverpb::{PutRequest, WatchCreateRequest};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::DEFAULT_VERSIONS;
 use tokio_rustls::rustls::version::TLS12;
 
-use crate::common::authority::{Authority, Client, Pair};
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::kv::{open_watch, watch_of};
+use crate::common::auth::enable_auth_without_roles;
+use crate::common::authority::{Authority, Client};
+use crate::common::kv::{open_watch, put, range, try_put, watch_of};
 use crate::common::program::{Lines, Running, keelson, member, port};
-use crate::common::{Connection, block_on, page_with, soon};
+use crate::common::{Connection, block_on, eventually, local, page_with, soon};
 
-/// Starts the program on `dir` with `urls` for clients and `more` flags.
-fn start(dir: &Path, urls: &str, more: &[String]) -> (Running, Lines) {
-    let mut args = member(dir, 1, port());
-    args.push(format!("--listen-client-urls={urls}"));
-    args.extend_from_slice(more);
-    Running::ready(&mut keelson(&args))
+const CERTIFICATE: [&str; 2] = ["--cert-file=server.crt", "--key-file=server.key"];
+
+/// The files and the client port of a member whose certificate is from the CA `ours`.
+struct Site {
+    /// The member's working directory, with `server.crt`, `server.key` and `ca.crt`.
+    dir: tempfile::TempDir,
+    ours: Authority,
+    port: u16,
 }
 
-fn files(pair: &Pair, dir: &Path) -> Vec<String> {
-    let (certificate, key) = pair.write(dir, "server");
-    vec![format!("--cert-file={}", certificate.display()), format!("--key-file={}", key.display())]
+impl Site {
+    fn new() -> Site {
+        let site = Site {
+            dir: tempfile::tempdir().expect("a directory"),
+            ours: Authority::new("ours"),
+            port: port(),
+        };
+        site.ours.issue("", "127.0.0.1", |_| {}).write(site.dir.path(), "server");
+        site.write("ca.crt", &site.ours.pem);
+        site
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        std::fs::write(self.dir.path().join(name), content).expect("written");
+    }
+
+    /// The member's command, with further `flags`.
+    fn command(&self, flags: &str) -> Command {
+        let mut command = keelson(&member(self.dir.path(), 1, port()));
+        command.arg(format!("--listen-client-urls=https://127.0.0.1:{}", self.port));
+        command.args(flags.split_whitespace()).current_dir(&self.dir);
+        command
+    }
+
+    /// Starts the member with its certificate and further `flags`.
+    fn start(&self, flags: &str) -> (Running, Lines) {
+        Running::ready(self.command(flags).args(CERTIFICATE))
+    }
+
+    /// A client whose certificate has the common name `name`.
+    fn user(&self, name: &str) -> Client {
+        self.ours.client(Some(&self.ours.issue(name, "a.local", |_| {})))
+    }
+
+    async fn connect(&self, client: &Client) -> Connection {
+        Connection::over(client.connect(self.port, "h2").await.expect("connected")).await
+    }
 }
 
 /// Requests /health over HTTP/1.1, and returns the status line.
@@ -50,21 +81,15 @@ async fn page(client: &Client, port: u16, what: &str) -> std::io::Result<String>
 
 #[test]
 fn only_those_with_a_good_certificate_are_let_in() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
+    let (site, theirs) = (Site::new(), Authority::new("theirs"));
+    let (ours, client) = (&site.ours, site.port);
     let plain = |_: &mut _| {};
     let good = ours.issue("alice", "good.local", plain);
-    let (client, ca, crl) = (port(), dir.path().join("ca.crt"), dir.path().join("revoked.crl"));
-    std::fs::write(&ca, &ours.pem).expect("written");
-    std::fs::write(&crl, ours.revoke(0x2a17)).expect("written");
-    let mut flags = files(&ours.issue("", "127.0.0.1", plain), dir.path());
-    flags.extend([
-        "--client-cert-auth".to_owned(),
-        format!("--trusted-ca-file={}", ca.display()),
-        format!("--client-crl-file={}", crl.display()),
-        "--client-cert-allowed-hostname=good.local".to_owned(),
-    ]);
-    let (running, lines) = start(dir.path(), &format!("https://127.0.0.1:{client}"), &flags);
+    site.write("revoked.crl", ours.revoke(0x2a17));
+    let (running, lines) = site.start(
+        "--client-cert-auth --trusted-ca-file=ca.crt --client-crl-file=revoked.crl \
+         --client-cert-allowed-hostname=good.local",
+    );
     lines.find("serving client traffic securely");
 
     let revoked =
@@ -132,20 +157,16 @@ fn only_those_with_a_good_certificate_are_let_in() {
 
 #[test]
 fn grpc_and_pages_share_a_port_also_with_those_in_the_clear() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let authority = Authority::new("ours");
-    let mut flags = files(&authority.issue("", "127.0.0.1", |_| {}), dir.path());
-    flags.extend(["--tls-min-version=TLS1.3", "--host-whitelist=known"].map(str::to_owned));
-    let client = port();
-    let urls = format!("https://127.0.0.1:{client},http://127.0.0.1:{client}");
-    let (running, lines) = start(dir.path(), &urls, &flags);
+    let site = Site::new();
+    let (authority, client) = (&site.ours, site.port);
+    let urls = format!("--listen-client-urls=https://127.0.0.1:{client},http://127.0.0.1:{client}");
+    let (running, lines) = site.start(&format!("{urls} --tls-min-version=TLS1.3 --host-whitelist=known"));
     block_on(async {
         let stream = authority.client(None).connect(client, "h2").await.expect("connected");
         assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]), "grpc-go insists");
-        let put = PutRequest { key: Bytes::from("a"), ..Default::default() };
-        KvClient::new(Connection::over(stream).await).put(put.clone()).await.expect("over TLS");
-        let address = ([127, 0, 0, 1], client).into();
-        KvClient::new(Connection::new(address).await).put(put).await.expect("in the clear");
+        try_put(&Connection::over(stream).await, "a", "").await.expect("over TLS");
+        let address = local(client);
+        try_put(&address, "a", "").await.expect("in the clear");
 
         let stream = authority.client(None).connect(client, "http/1.1").await.expect("connected");
         let page = page_with(stream, "GET", "/version", &[("host", "unknown")]).await;
@@ -177,29 +198,22 @@ fn written_by_tls_threads(pid: u32) -> usize {
 fn with_many_shards_another_thread_encrypts_for_a_bulk_connection() {
     const PUTS: u8 = 20;
     const VALUE_BYTES: usize = 100_000;
-    let (dir, authority, client) =
-        (tempfile::tempdir().expect("a directory"), Authority::new("ours"), port());
-    let mut args = member(dir.path(), 1, port());
-    args.push(format!("--listen-client-urls=https://127.0.0.1:{client}"));
-    args.extend(files(&authority.issue("", "127.0.0.1", |_| {}), dir.path()));
-    let (running, _lines) = Running::ready(keelson(&args).env("BENCH_KEELSON_SHARDS", "6"));
+    let site = Site::new();
+    let (running, _lines) =
+        Running::ready(site.command("").args(CERTIFICATE).env("BENCH_KEELSON_SHARDS", "6"));
     block_on(async {
-        let stream = authority.client(None).connect(client, "h2").await.expect("connected");
-        let connection = Connection::over(stream).await;
-        let mut kv = KvClient::new(connection.clone());
+        let connection = site.connect(&site.ours.client(None)).await;
         let create = WatchCreateRequest { prev_kv: true, ..watch_of("a", "") };
         let mut events = open_watch(&connection, create).await;
         assert_eq!(written_by_tls_threads(running.id()), 0, "small responses stay on their shard");
 
         let mut previous = None;
         for value in (0..PUTS).map(|number| Bytes::from(vec![number; VALUE_BYTES])) {
-            let put = PutRequest { key: Bytes::from("a"), value: value.clone(), ..Default::default() };
-            soon(kv.put(put)).await.expect("written");
+            soon(put(&connection, "a", &value)).await;
             let event = soon(events.message()).await.expect("a response").expect("one").events.remove(0);
             assert!(event.prev_kv.map(|pair| pair.value) == previous, "the previous value");
             previous = event.kv.map(|pair| pair.value);
-            let get = soon(kv.range(RangeRequest { key: Bytes::from("a"), ..Default::default() })).await;
-            assert!(get.expect("read").into_inner().kvs[0].value == value && previous == Some(value));
+            assert!(connection.read("a", "").await.kvs[0].value == value && previous == Some(value));
         }
         let written = written_by_tls_threads(running.id());
         assert!(written > 2 * usize::from(PUTS) * VALUE_BYTES, "{written} bytes");
@@ -217,41 +231,29 @@ fn with_many_shards_another_thread_encrypts_for_a_bulk_connection() {
 
 #[test]
 fn files_are_replaced_while_a_watch_goes_on() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
-    let ca = dir.path().join("ca.crt");
-    std::fs::write(&ca, &old.pem).expect("written");
-    let client = port();
-    let mut flags = files(&old.issue("", "127.0.0.1", |_| {}), dir.path());
-    flags.push(format!("--trusted-ca-file={}", ca.display()));
-    let (running, lines) = start(dir.path(), &format!("https://127.0.0.1:{client}"), &flags);
+    let (site, new) = (Site::new(), Authority::new("new"));
+    let (old, client) = (&site.ours, site.port);
+    let (running, lines) = site.start("--trusted-ca-file=ca.crt");
     let alice = |authority: &Authority| authority.client(Some(&authority.issue("alice", "a", |_| {})));
     block_on(async {
-        let stream = alice(&old).connect(client, "h2").await.expect("connected");
-        let connection = Connection::over(stream).await;
+        let connection = site.connect(&alice(old)).await;
         let mut events = open_watch(&connection, watch_of("a", "")).await;
 
         // Replace only the certificate at first. Until its key follows, clients get the old pair.
         let pair = new.issue("", "127.0.0.1", |_| {});
-        std::fs::write(dir.path().join("server.crt"), &pair.certificate).expect("written");
+        site.write("server.crt", &pair.certificate);
         tokio::time::sleep(Duration::from_millis(1100)).await;
-        assert_eq!(soon(health(&alice(&old), client)).await.expect("let in"), "HTTP/1.1 200 OK");
+        assert_eq!(soon(health(&alice(old), client)).await.expect("let in"), "HTTP/1.1 200 OK");
         lines.find("private key does not match public key");
 
-        pair.write(dir.path(), "server");
-        std::fs::write(&ca, &new.pem).expect("written");
+        pair.write(site.dir.path(), "server");
+        site.write("ca.crt", &new.pem);
         // New connections trigger a reload check, at most once a second.
-        let replaced = async {
-            while health(&alice(&new), client).await.is_err() {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        };
-        soon(replaced).await;
-        soon(health(&alice(&old), client)).await.expect_err("the old authority is no longer trusted");
+        let is_replaced = async || health(&alice(&new), client).await.ok();
+        soon(eventually("the new files", is_replaced)).await;
+        soon(health(&alice(old), client)).await.expect_err("the old authority is no longer trusted");
 
-        let stream = alice(&new).connect(client, "h2").await.expect("connected");
-        let put = PutRequest { key: Bytes::from("a"), ..Default::default() };
-        KvClient::new(Connection::over(stream).await).put(put).await.expect("written");
+        put(&site.connect(&alice(&new)).await, "a", "").await;
         let event = soon(events.message()).await.expect("it goes on").expect("an event");
         assert_eq!(event.events.len(), 1);
     });
@@ -260,26 +262,19 @@ fn files_are_replaced_while_a_watch_goes_on() {
 
 #[test]
 fn a_revocation_ends_open_connections() {
-    let (dir, ours, client) = (tempfile::tempdir().expect("a directory"), Authority::new("ours"), port());
-    let (ca, crl) = (dir.path().join("ca.crt"), dir.path().join("revoked.crl"));
-    std::fs::write(&ca, &ours.pem).expect("written");
-    std::fs::write(&crl, ours.revoke(9)).expect("written");
-    let mut flags = files(&ours.issue("", "127.0.0.1", |_| {}), dir.path());
-    flags.extend([
-        format!("--trusted-ca-file={}", ca.display()),
-        format!("--client-crl-file={}", crl.display()),
-    ]);
-    let (running, lines) = start(dir.path(), &format!("https://127.0.0.1:{client}"), &flags);
+    let site = Site::new();
+    let ours = &site.ours;
+    site.write("revoked.crl", ours.revoke(9));
+    let (running, lines) = site.start("--trusted-ca-file=ca.crt --client-crl-file=revoked.crl");
     block_on(async {
         let connect = async |serial: u64| {
             let pair = ours.issue("alice", "a", |params| params.serial_number = Some(serial.into()));
-            let stream = ours.client(Some(&pair)).connect(client, "h2").await.expect("connected");
-            KvClient::new(Connection::over(stream).await)
+            site.connect(&ours.client(Some(&pair))).await.kv()
         };
         let (mut kept, mut revoked) = (connect(0xaa).await, connect(0xbb).await);
-        let get = RangeRequest { key: Bytes::from("a"), ..Default::default() };
+        let get = range("a", "");
         soon(revoked.range(get.clone())).await.expect("not revoked yet");
-        std::fs::write(&crl, ours.revoke(0xbb)).expect("written");
+        site.write("revoked.crl", ours.revoke(0xbb));
         tokio::time::sleep(Duration::from_millis(2100)).await;
         soon(revoked.range(get.clone())).await.expect_err("revoked");
         soon(kept.range(get)).await.expect("another certificate");
@@ -290,16 +285,14 @@ fn a_revocation_ends_open_connections() {
 
 #[test]
 fn a_certificate_of_its_own_lasts() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let client = port();
-    let urls = format!("https://127.0.0.1:{client}");
-    let mut seen = Vec::new();
+    let (site, mut seen) = (Site::new(), Vec::new());
     for _ in 0..2 {
-        let (running, _) = start(dir.path(), &urls, &["--auto-tls".to_owned()]);
-        let pem = std::fs::read_to_string(dir.path().join("data/fixtures/client/cert.pem")).expect("kept");
+        let (running, _) = Running::ready(&mut site.command("--auto-tls"));
+        let pem =
+            std::fs::read_to_string(site.dir.path().join("data/fixtures/client/cert.pem")).expect("kept");
         block_on(async {
             let trusting = Client::new(&pem, None, DEFAULT_VERSIONS);
-            assert_eq!(soon(health(&trusting, client)).await.expect("let in"), "HTTP/1.1 200 OK");
+            assert_eq!(soon(health(&trusting, site.port)).await.expect("let in"), "HTTP/1.1 200 OK");
         });
         running.end("TERM");
         seen.push(pem);
@@ -309,27 +302,11 @@ fn a_certificate_of_its_own_lasts() {
 
 #[test]
 fn the_name_in_a_certificate_is_a_user() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (ours, client_port, ca) = (Authority::new("ours"), port(), dir.path().join("ca.crt"));
-    std::fs::write(&ca, &ours.pem).expect("written");
-    let mut flags = files(&ours.issue("", "127.0.0.1", |_| {}), dir.path());
-    flags.extend(["--client-cert-auth".to_owned(), format!("--trusted-ca-file={}", ca.display())]);
-    let (_running, _lines) = start(dir.path(), &format!("https://127.0.0.1:{client_port}"), &flags);
+    let site = Site::new();
+    let (_running, _lines) = site.start("--client-cert-auth --trusted-ca-file=ca.crt");
     block_on(async {
-        let connect = async |name: &str| {
-            let stream =
-                ours.client(Some(&ours.issue(name, "a.local", |_| {}))).connect(client_port, "h2").await;
-            Connection::over(stream.expect("let in")).await
-        };
-        let mut auth = AuthClient::new(connect("root").await);
-        for name in ["root", "alice"] {
-            let options = Some(UserAddOptions { no_password: true });
-            let add = AuthUserAddRequest { name: name.to_owned(), options, ..Default::default() };
-            soon(auth.user_add(add)).await.expect("added");
-        }
-        let grant = AuthUserGrantRoleRequest { user: "root".to_owned(), role: "root".to_owned() };
-        soon(auth.user_grant_role(grant)).await.expect("granted");
-        soon(auth.auth_enable(AuthEnableRequest {})).await.expect("enabled");
+        let connect = async |name: &str| site.connect(&site.user(name)).await;
+        enable_auth_without_roles(&connect("root").await, &[("root", None), ("alice", None)]).await;
         for (name, gateway, want, why) in [
             ("root", false, None, "root"),
             ("alice", false, Some("etcdserver: permission denied"), "a user without a role"),
@@ -346,12 +323,11 @@ fn the_name_in_a_certificate_is_a_user() {
             if gateway {
                 put.metadata_mut().insert("grpcgateway-accept", "*/*".parse().expect("text"));
             }
-            let refused = soon(KvClient::new(connect(name).await).put(put)).await.err();
+            let refused = soon(connect(name).await.kv().put(put)).await.err();
             assert_eq!(refused.as_ref().map(|status| status.message()), want, "{why}");
         }
         for (name, want) in [("root", "HTTP/1.1 400 Bad Request"), ("", "HTTP/1.1 200 OK")] {
-            let client = ours.client(Some(&ours.issue(name, "a.local", |_| {})));
-            let status = page(&client, client_port, "POST /v3/auth/status").await.expect("answered");
+            let status = page(&site.user(name), site.port, "POST /v3/auth/status").await.expect("answered");
             assert_eq!(status, want, "the JSON gateway would forget {name:?}");
         }
     });
@@ -360,29 +336,18 @@ fn the_name_in_a_certificate_is_a_user() {
 /// Without `--client-cert-auth`, a certificate admits the client but does not identify a user.
 #[test]
 fn the_name_in_a_certificate_may_be_nobodys() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (ours, client_port, ca) = (Authority::new("ours"), port(), dir.path().join("ca.crt"));
-    std::fs::write(&ca, &ours.pem).expect("written");
-    let mut flags = files(&ours.issue("", "127.0.0.1", |_| {}), dir.path());
-    flags.push(format!("--trusted-ca-file={}", ca.display()));
-    let (_running, lines) = start(dir.path(), &format!("https://127.0.0.1:{client_port}"), &flags);
+    let site = Site::new();
+    let (_running, lines) = site.start("--trusted-ca-file=ca.crt");
     block_on(async {
-        let client = ours.client(Some(&ours.issue("root", "a.local", |_| {})));
-        let connection = Connection::over(client.connect(client_port, "h2").await.expect("let in")).await;
-        let mut auth = AuthClient::new(connection.clone());
-        let add =
-            AuthUserAddRequest { name: "root".to_owned(), password: "r".to_owned(), ..Default::default() };
-        soon(auth.user_add(add)).await.expect("added");
-        let grant = AuthUserGrantRoleRequest { user: "root".to_owned(), role: "root".to_owned() };
-        soon(auth.user_grant_role(grant)).await.expect("granted");
-        soon(auth.auth_enable(AuthEnableRequest {})).await.expect("enabled");
+        let client = site.user("root");
+        let connection = site.connect(&client).await;
+        enable_auth_without_roles(&connection, &[("root", Some("r"))]).await;
         let line = lines.find("/etcdserverpb.Auth/AuthEnable");
         assert!(line.contains(r#""user-name":"""#), "{line}");
 
-        let put = PutRequest { key: "a".into(), ..PutRequest::default() };
-        let refused = soon(KvClient::new(connection).put(put)).await.expect_err("no password");
+        let refused = soon(try_put(&connection, "a", "")).await.expect_err("no password");
         assert_eq!(refused.message(), "etcdserver: user name is empty");
-        let status = page(&client, client_port, "POST /v3/auth/status").await.expect("answered");
+        let status = page(&client, site.port, "POST /v3/auth/status").await.expect("answered");
         assert_eq!(status, "HTTP/1.1 200 OK", "the JSON gateway forgets nobody");
     });
 }
@@ -392,16 +357,11 @@ fn weak_cipher_suites_and_cas_are_skipped_with_a_warning() {
     const FILES: &str = include_str!("../../testdata/certificates/files.txt");
     let weak =
         FILES.split("== ").find_map(|file| file.strip_prefix("root-rsa1024.crt\n")).expect("a weak CA");
-    let dir = tempfile::tempdir().expect("a directory");
-    let (ours, client, ca) = (Authority::new("ours"), port(), dir.path().join("ca.crt"));
-    std::fs::write(&ca, format!("{weak}{}", ours.pem)).expect("written");
-    let mut flags = files(&ours.issue("", "127.0.0.1", |_| {}), dir.path());
-    flags.push(format!("--trusted-ca-file={}", ca.display()));
-    flags.push(
-        "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA,TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305"
-            .to_owned(),
-    );
-    let (running, lines) = start(dir.path(), &format!("https://127.0.0.1:{client}"), &flags);
+    let site = Site::new();
+    let (ours, client) = (&site.ours, site.port);
+    site.write("ca.crt", format!("{weak}{}", ours.pem));
+    let suites = "TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA,TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305";
+    let (running, lines) = site.start(&format!("--trusted-ca-file=ca.crt --cipher-suites={suites}"));
     lines.find("never negotiated: TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA");
     assert!(lines.find("skipped a weak or unsupported CA certificate").contains("CN=root-rsa1024"));
     block_on(async {

@@ -2,7 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "tests the real binary in real time")]
 
-use std::process::Output;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{self, StreamExt as _};
@@ -13,6 +13,7 @@ use server_base::protocol::pb::v3electionpb::CampaignRequest;
 use server_base::protocol::pb::v3lockpb::LockRequest;
 use tonic::transport::Channel;
 
+use crate::common::auth::with_token;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
@@ -21,21 +22,19 @@ use crate::common::clients::keelsonpb::activity_client::ActivityClient;
 use crate::common::clients::v3electionpb::election_client::ElectionClient;
 use crate::common::clients::v3lockpb::lock_client::LockClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::{put, range, watch_of, watch_request};
-use crate::common::program::{Running, keelson, member, port};
-use crate::common::{page, soon};
+use crate::common::kv::{op, put, put_op, range, txn_of, watch_of, watch_request};
+use crate::common::program::{fails, keelson, succeeds};
+use crate::common::single::Single;
+use crate::common::{local, page, soon, within};
 
-fn top(port: u16, words: &[&str]) -> Output {
-    keelson(&["top".to_owned(), format!("--endpoints=127.0.0.1:{port}")])
-        .args(words)
-        .output()
-        .expect("it runs")
+fn top(port: u16, words: &[&str]) -> Command {
+    let mut command = keelson(&["top".to_owned(), format!("--endpoints=127.0.0.1:{port}")]);
+    command.args(words);
+    command
 }
 
 fn text(port: u16, words: &[&str]) -> String {
-    let output = top(port, words);
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).expect("text")
+    succeeds(&mut top(port, words))
 }
 
 fn report(port: u16, words: &[&str]) -> Value {
@@ -44,15 +43,11 @@ fn report(port: u16, words: &[&str]) -> Value {
 
 /// The first report for which `is_wanted` holds.
 async fn until(port: u16, is_wanted: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
-        let report = report(port, &["--limit=100"]);
-        if is_wanted(&report) {
-            return report;
-        }
-        assert!(Instant::now() < deadline, "{report:#}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let attempt = async || match report(port, &["--limit=100"]) {
+        report if is_wanted(&report) => Ok(report),
+        report => Err(format!("{report:#}")),
+    };
+    within(Duration::from_secs(30), attempt).await
 }
 
 fn rows<'a>(report: &'a Value, table: &str) -> &'a [Value] {
@@ -124,7 +119,7 @@ async fn offenders_on_other_members_come_first_and_a_silent_member_is_named() {
     {
         assert!(table.contains(part), "no {part:?} in:\n{table}");
     }
-    let metrics = page(([127, 0, 0, 1], ports[1]).into(), "GET", "/metrics").await.text;
+    let metrics = page(local(ports[1]), "GET", "/metrics").await.text;
     assert!(metrics.contains("keelson_resource_writes_total{resource=\"pods\"} 30\n"), "{metrics}");
 
     hosts.signal(2, "STOP");
@@ -135,8 +130,8 @@ async fn offenders_on_other_members_come_first_and_a_silent_member_is_named() {
 
 #[tokio::test]
 async fn it_names_users_needs_root_and_rejects_bad_queries() {
-    let (dir, client) = (tempfile::tempdir().expect("a directory"), port());
-    let _running = Running::ready(keelson(&member(dir.path(), client, port())).arg("--bcrypt-cost=4"));
+    let member = Single::start("--bcrypt-cost=4");
+    let client = member.address.port();
     let channel = connect(client, "test").await;
     for (request, want) in [
         (TopRequest { limit: 101, ..Default::default() }, "from 1 to 100"),
@@ -148,7 +143,7 @@ async fn it_names_users_needs_root_and_rejects_bad_queries() {
         assert!(status.code() == tonic::Code::InvalidArgument && status.message().contains(want), "{status}");
     }
     for word in ["--limit=0", "--depth=17", "--sort=size", "--interval=0", &"p".repeat(257)] {
-        assert_eq!(top(client, &[word]).status.code(), Some(2), "{word}");
+        assert_eq!(top(client, &[word]).output().expect("it runs").status.code(), Some(2), "{word}");
     }
 
     let mut auth = AuthClient::new(channel.clone());
@@ -162,20 +157,11 @@ async fn it_names_users_needs_root_and_rejects_bad_queries() {
     let token = soon(auth.authenticate(pb::AuthenticateRequest { name, password })).await.expect("a token");
 
     // A transaction counts under the key that it may write, in whichever branch.
-    let write = pb::PutRequest { key: "/a/written".into(), ..Default::default() };
-    let read = pb::RangeRequest { key: "/a/read".into(), ..Default::default() };
-    let [success, failure] =
-        [pb::request_op::Request::RequestRange(read), pb::request_op::Request::RequestPut(write)]
-            .map(|request| vec![pb::RequestOp { request: Some(request) }]);
-    let mut txn = tonic::Request::new(pb::TxnRequest { compare: Vec::new(), success, failure });
-    txn.metadata_mut().insert("token", token.into_inner().token.parse().expect("a header"));
-    soon(KvClient::new(channel).txn(txn)).await.expect("it runs");
+    let read = op(pb::request_op::Request::RequestRange(range("/a/read", "")));
+    let txn = pb::TxnRequest { failure: vec![put_op("/a/written", "")], ..txn_of([read]) };
+    soon(KvClient::new(channel).txn(with_token(&*token.into_inner().token, txn))).await.expect("it runs");
 
-    let denied = top(client, &[]);
-    assert!(
-        !denied.status.success() && String::from_utf8_lossy(&denied.stderr).contains("--user root"),
-        "{denied:?}"
-    );
+    fails(&mut top(client, &[]), "--user root");
     let report = report(client, &["--user=root:secret"]);
     assert_eq!(
         json!([report["keys"][0]["name"], report["clients"][0]["client"]["user"], report["total"]["reads"]]),
@@ -185,9 +171,8 @@ async fn it_names_users_needs_root_and_rejects_bad_queries() {
 
 #[tokio::test]
 async fn leases_locks_and_elections_are_counted() {
-    let (dir, client) = (tempfile::tempdir().expect("a directory"), port());
-    let (_running, lines) = Running::begin(&mut keelson(&member(dir.path(), client, port())));
-    lines.find("ready to serve client requests");
+    let member = Single::start("");
+    let client = member.address.port();
     let channel = connect(client, "session").await;
     let deadline = Instant::now() + Duration::from_secs(60);
     // Rates cover only the last seconds, so a slow machine sends the requests again.
@@ -216,5 +201,5 @@ async fn leases_locks_and_elections_are_counted() {
         }
         assert!(Instant::now() < deadline, "{all}\n{escaped:#}");
     }
-    assert_eq!(top(client, &["--escaped", r"\q"]).status.code(), Some(2));
+    assert_eq!(top(client, &["--escaped", r"\q"]).output().expect("it runs").status.code(), Some(2));
 }

@@ -48,6 +48,12 @@ impl Cluster {
         outcome(command.args(["--endpoints", self.client.endpoint()]).current_dir(&self.dir).output())
     }
 
+    /// Runs a command, and checks its outcome as [`expect`] does.
+    #[track_caller]
+    fn check(&self, words: impl AsRef<[u8]>, want: Result<&str, &str>) {
+        expect(self.run(words), want);
+    }
+
     /// The keys that a command lists, in its order.
     fn listed(&self, words: &str) -> Vec<String> {
         let (succeeded, text) = self.run(words);
@@ -62,11 +68,8 @@ impl Cluster {
 
     async fn delete(&self, prefix: impl AsRef<[u8]>) {
         let (key, range_end) = interval(prefix.as_ref());
-        self.client
-            .kv()
-            .delete_range(pb::DeleteRangeRequest { key, range_end, prev_kv: false })
-            .await
-            .unwrap();
+        let request = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
+        self.client.kv().delete_range(request).await.unwrap();
     }
 
     async fn values(&self, prefix: &str) -> Vec<bytes::Bytes> {
@@ -141,11 +144,11 @@ async fn a_namespace_comes_back_alone_and_owners_first() {
         cluster.put("/k/namespaces/shop", terminating("shop")).await;
         cluster.delete(resource).await;
     }
-    expect(cluster.run("backup --to backups"), Ok(""));
+    cluster.check("backup --to backups", Ok(""));
 
     let (shop, mut keys) = ("--namespace shop --etcd-prefix k/", in_order.map(|(key, _)| key));
-    expect(cluster.run("restore --namespace shop"), Err("--etcd-prefix"));
-    expect(cluster.run(format!("restore {shop} --dry-run")), Ok("\nwidgets.example.com  1 "));
+    cluster.check("restore --namespace shop", Err("--etcd-prefix"));
+    cluster.check(format!("restore {shop} --dry-run"), Ok("\nwidgets.example.com  1 "));
     assert_eq!(cluster.listed(&format!("restore {shop} --from backups --dry-run")), keys);
     let diffs =
         ["", " --from backups", " --at 14"].map(|flags| cluster.listed(&format!("diff {shop}{flags}")));
@@ -164,7 +167,7 @@ async fn a_namespace_that_cannot_be_restored_is_rejected_with_the_reason() {
     let restore = |flags: &str| cluster.run(format!("restore --namespace shop{flags}"));
     cluster.put(SHOP, built_in("old", b"")).await;
     cluster.put("/registry/secrets/shop/a", "k8s:enc:aescbc:v1:key:x").await;
-    expect(cluster.run("backup --to backups"), Ok(""));
+    cluster.check("backup --to backups", Ok(""));
     expect(restore(""), Err("found no deletion"));
     cluster.put(SHOP, terminating("old")).await;
     expect(restore(""), Err("is terminating"));
@@ -180,7 +183,7 @@ async fn a_namespace_that_cannot_be_restored_is_rejected_with_the_reason() {
     expect(restore(""), Err("--from DIR"));
     expect(restore(" --at 3"), Err("has been compacted in the cluster; use a backup"));
     assert!(cluster.values("/registry/").await.is_empty());
-    expect(cluster.run("backup --to backups"), Ok(""));
+    cluster.check("backup --to backups", Ok(""));
     let flags = " --from backups --controllers-stopped --allow-unused-encryption-keys";
     expect(restore(flags), Ok("between it and the deletion are missing"));
     assert_eq!(cluster.values("/registry/").await.len(), 2);
@@ -197,14 +200,14 @@ async fn each_namespace_returns_as_it_was_before_its_own_deletion() {
     cluster.put(other, object("later", &[])).await;
     cluster.put(secret, object("live", &[])).await;
     cluster.delete(other).await;
-    expect(cluster.run("backup --to early"), Ok(""));
+    cluster.check("backup --to early", Ok(""));
     let both = "restore --namespace shop --namespace other --controllers-stopped";
-    expect(cluster.run(both), Ok("2 recreated, 0 reverted"));
+    cluster.check(both, Ok("2 recreated, 0 reverted"));
     assert_eq!(cluster.values("/registry/").await, ["later", SHOP, "live"].map(|uid| object(uid, &[])));
     cluster.put(secret, object("rotated", &[])).await;
-    expect(cluster.run("backup --to late"), Ok(""));
+    cluster.check("backup --to late", Ok(""));
     for source in ["", " --from late"] {
-        expect(cluster.run(format!("restore --namespace shop{source}")), Err("pass --at 4"));
+        cluster.check(format!("restore --namespace shop{source}"), Err("pass --at 4"));
         assert!(
             cluster.listed(&format!("diff --namespace shop{source}")).contains(&secret.to_owned()),
             "{source}"
@@ -212,10 +215,8 @@ async fn each_namespace_returns_as_it_was_before_its_own_deletion() {
     }
     let revision = cluster.put(SHOP, object("last", &[])).await;
     cluster.delete(SHOP).await;
-    expect(
-        cluster.run("restore --namespace shop --from early --dry-run"),
-        Ok(&format!("as of revision {revision}:")),
-    );
+    cluster
+        .check("restore --namespace shop --from early --dry-run", Ok(&format!("as of revision {revision}:")));
 }
 
 #[tokio::test]
@@ -262,7 +263,7 @@ async fn losses_outside_the_namespace_are_named() {
     }
     assert!(!result.1.contains("unrelated"), "{}", result.1);
     let alone = "restore --prefix /registry/jobs/shop/ --before-delete --dry-run";
-    expect(cluster.run(alone), Ok("namespace shop is missing"));
+    cluster.check(alone, Ok("namespace shop is missing"));
 }
 
 #[tokio::test]
@@ -276,7 +277,7 @@ async fn keys_prefixes_and_points_are_those_of_diff() {
     for prefix in ["a", "b/1", "b/2", "c/"] {
         cluster.delete(prefix).await;
     }
-    expect(cluster.run("backup --to backups"), Ok(""));
+    cluster.check("backup --to backups", Ok(""));
     for (flags, want) in [
         ("--exact-key a --before-delete", "a"),
         ("--exact-key c/1 --exact-key a --before-delete", "a c/1"),
@@ -304,7 +305,7 @@ async fn keys_prefixes_and_points_are_those_of_diff() {
         ("--namespace a/b", "lowercase"),
         ("--prefix a --exact-key b --at 6 --from backups", "no key \"b\""),
     ] {
-        expect(cluster.run(format!("restore {flags}")), Err(want));
+        cluster.check(format!("restore {flags}"), Err(want));
     }
 }
 
@@ -319,16 +320,10 @@ async fn a_user_needs_only_the_prefix_which_may_be_binary() {
     }
     enable_auth(cluster.members.connect(0).await, &[("root", "pw"), ("app", "pw")], Some(interval(b"\xfe")))
         .await;
-    expect(cluster.run(r"diff --user app:pw --rev 2.. --escaped --prefix \xfe\x01"), Ok("1 deleted"));
-    expect(cluster.run(b"restore --user app:pw --before-delete --prefix=\xfe\x01"), Ok("1 recreated"));
-    expect(
-        cluster.run(b"restore --user app:pw --before-delete --prefix=\xfe\x02"),
-        Err("--before-delete=KEY"),
-    );
-    expect(
-        cluster.run(b"restore --user app:pw --before-delete=\xfe\x02a --prefix=\xfe\x02"),
-        Ok("2 recreated"),
-    );
+    cluster.check(r"diff --user app:pw --rev 2.. --escaped --prefix \xfe\x01", Ok("1 deleted"));
+    cluster.check(b"restore --user app:pw --before-delete --prefix=\xfe\x01", Ok("1 recreated"));
+    cluster.check(b"restore --user app:pw --before-delete --prefix=\xfe\x02", Err("--before-delete=KEY"));
+    cluster.check(b"restore --user app:pw --before-delete=\xfe\x02a --prefix=\xfe\x02", Ok("2 recreated"));
 }
 
 #[tokio::test]

@@ -3,18 +3,15 @@
 use serde_json::{Value, json};
 use server_base::config::{KEELSON_COMMIT, KEELSON_VERSION};
 
-use crate::common::page;
-use crate::common::program::{Running, keelson, member, port};
+use crate::common::program::{Running, fails, keelson, member, port, run_at};
+use crate::common::{local, page};
 
 #[tokio::test]
 async fn the_version_is_held_then_raised_and_shown_everywhere() {
     let dir = tempfile::tempdir().expect("a directory");
     let client = port();
-    let (address, args) = (([127, 0, 0, 1], client).into(), member(dir.path(), client, port()));
-    let list = |more: &[&str]| {
-        let output = keelson(&["versions".to_owned(), format!("--endpoints={address}")]).args(more).output();
-        String::from_utf8(output.expect("it runs").stdout).expect("text")
-    };
+    let (address, args) = (local(client), member(dir.path(), client, port()));
+    let list = |more: &[&str]| run_at(address, &[&["versions"], more].concat()).expect("listed");
     for (flag, version, column) in [("9", 9, "9 (held; supports 10)"), ("0", 10, "10")] {
         let (running, lines) = Running::ready(keelson(&args).env("KEELSON_MAX_CLUSTER_VERSION", flag));
         let first: Value = serde_json::from_str(&lines.find("")).expect("JSON");
@@ -47,8 +44,6 @@ async fn the_version_is_held_then_raised_and_shown_everywhere() {
         ("8", "To keep that rollback, stay on 0.1.6; to give it up, set the flag to 9"),
         ("11", "--max-cluster-version must be 0, or from 9 to 10"),
     ] {
-        let output = keelson(&args).args(["--max-cluster-version", flag]).output().expect("it runs");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && said.contains(want), "{flag}: {said}");
+        fails(keelson(&args).args(["--max-cluster-version", flag]), want);
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use server_base::client::{Client, ClientError, ClientOptions};
 use server_base::protocol::pb::etcdserverpb as pb;
@@ -11,8 +11,8 @@ use server_base::settings::Settings;
 use server_member::serve::Server;
 use tokio::sync::oneshot;
 
-use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::hosts::Hosts;
+use crate::common::within;
 
 /// Segment files that a member keeps for reuse.
 pub(super) const SPARE_SEGMENTS: usize = 2;
@@ -34,14 +34,11 @@ pub(super) async fn eventually<T, E: Display>(
     what: &str,
     mut attempt: impl AsyncFnMut() -> Result<T, E>,
 ) -> T {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        match tokio::time::timeout(DEADLINE, attempt()).await.expect(what) {
-            Ok(result) => return result,
-            Err(error) => assert!(Instant::now() < deadline, "{what}: {error}"),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let attempt = async || {
+        let result = tokio::time::timeout(DEADLINE, attempt()).await.expect(what);
+        result.map_err(|error| format!("{what}: {error}"))
+    };
+    within(DEADLINE, attempt).await
 }
 
 enum State {
@@ -133,7 +130,7 @@ impl Cluster {
         std::fs::remove_dir_all(self.dir(n)).unwrap();
         let (mut members, peer_ur_ls) = (self.ready(), vec![self.hosts.peer_url(n)]);
         eventually("replace a member", async || {
-            let mut client = ClusterClient::new(self.hosts.connect(members[0]).await);
+            let mut client = self.hosts.connect(members[0]).await.cluster();
             let listed = client.member_list(pb::MemberListRequest { linearizable: true }).await?.into_inner();
             match listed.members.iter().find(|member| member.peer_ur_ls == peer_ur_ls) {
                 Some(added) if added.name.is_empty() => return Ok(()),

@@ -19,6 +19,7 @@ use super::Life;
 use super::checks::files;
 use super::cluster::{HOST_SKEW_MS, MEMBER_SKEW_MS, eventually, now_ms};
 use super::model::{Moment, Taken};
+use crate::common::kv::{op, put_request, txn_of};
 
 impl Life {
     pub(super) async fn next_event(&mut self) {
@@ -99,10 +100,8 @@ impl Life {
     pub(super) async fn write_key(&mut self, key: Bytes, len: Option<usize>) {
         self.maybe_step_clock();
         let value = len.map(|len| Bytes::from_iter((0..len).map(|_| self.random.u8(..))));
-        let request = match value.clone() {
-            Some(value) => {
-                Request::RequestPut(pb::PutRequest { key: key.clone(), value, ..Default::default() })
-            }
+        let request = match &value {
+            Some(value) => Request::RequestPut(put_request(&key, value)),
             None => {
                 Request::RequestDeleteRange(pb::DeleteRangeRequest { key: key.clone(), ..Default::default() })
             }
@@ -116,11 +115,7 @@ impl Life {
             )),
             ..Default::default()
         };
-        let txn = pb::TxnRequest {
-            compare: vec![unchanged],
-            success: vec![pb::RequestOp { request: Some(request) }],
-            failure: Vec::new(),
-        };
+        let txn = pb::TxnRequest { compare: vec![unchanged], ..txn_of([op(request)]) };
         let n = self.any_member();
         let response = self.cluster.call(n, async |client| client.kv().txn(txn.clone()).await).await;
         self.model.write(key, value);

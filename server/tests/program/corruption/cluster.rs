@@ -7,10 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::disk::{DirDisk, Disk};
-use server_base::protocol::pb::etcdserverpb::DefragmentRequest;
 
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::range;
 use crate::common::{Connection, eventually};
@@ -54,10 +51,7 @@ impl Cluster {
         self.hosts.compact(0, self.revision).await;
         for n in 0..3 {
             self.serves_all(n).await;
-            MaintenanceClient::new(self.hosts.connect(n).await)
-                .defragment(DefragmentRequest {})
-                .await
-                .unwrap();
+            self.hosts.connect(n).await.defragment().await;
         }
     }
 
@@ -66,11 +60,9 @@ impl Cluster {
         let read = async || {
             let stream = tokio::net::TcpStream::connect(self.hosts.address(n)).await.ok()?;
             // A restart resets the connection, which the client reports by a panic.
-            tokio::spawn(async {
-                KvClient::new(Connection::over(stream).await).range(range("/", "0")).await.ok()
-            })
-            .await
-            .ok()?
+            tokio::spawn(async { Connection::over(stream).await.kv().range(range("/", "0")).await.ok() })
+                .await
+                .ok()?
         };
         let found = eventually("a read", read).await.into_inner().kvs;
         assert!(

@@ -12,10 +12,7 @@ async fn every_fault_of_a_running_member_is_repaired() {
     each_cell(async |cluster, fault, place| {
         cluster.hosts.start_together(&[VICTIM], 3, "");
         fault.inject(place);
-        eventually("the repair", async || cluster.is_intact(VICTIM).then_some(())).await;
-        cluster.serves_all(VICTIM).await;
-        cluster.hosts.stop(VICTIM);
-        assert!(cluster.is_intact(VICTIM));
+        assert_repaired(cluster).await;
     })
     .await;
 }
@@ -30,12 +27,17 @@ async fn every_fault_of_a_stopped_member_is_repaired_or_has_a_remedy() {
             return cluster.hosts.kill(VICTIM);
         }
         cluster.hosts.start_together(&[VICTIM], 3, "");
-        eventually("the repair", async || cluster.is_intact(VICTIM).then_some(())).await;
-        cluster.serves_all(VICTIM).await;
-        cluster.hosts.stop(VICTIM);
-        assert!(cluster.is_intact(VICTIM));
+        assert_repaired(cluster).await;
     })
     .await;
+}
+
+/// Waits for the repair of the running victim, and stops it.
+async fn assert_repaired(cluster: &mut Cluster) {
+    eventually("the repair", async || cluster.is_intact(VICTIM).then_some(())).await;
+    cluster.serves_all(VICTIM).await;
+    cluster.hosts.stop(VICTIM);
+    assert!(cluster.is_intact(VICTIM));
 }
 
 /// Runs `cell` on the same files of the stopped victim. Nothing is written meanwhile, so they never become an

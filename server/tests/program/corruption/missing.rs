@@ -3,17 +3,17 @@
 use std::fs;
 use std::path::Path;
 
-use server_base::protocol::pb::etcdserverpb::{DefragmentRequest, SnapshotRequest};
+use server_base::protocol::pb::etcdserverpb::DefragmentRequest;
 
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::bolt::saved;
 use crate::common::hosts::Hosts;
 use crate::common::kv::try_put;
-use crate::common::{eventually, page, soon};
+use crate::common::{eventually, page, paths, soon};
 
 const NOTICED: &str = "files were deleted, moved or covered by a mount";
 
 fn delete_files(dir: &Path, ending: &str) {
-    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+    for path in paths(dir) {
         if path.to_string_lossy().ends_with(ending) {
             fs::remove_file(path).unwrap();
         }
@@ -44,17 +44,13 @@ async fn a_lone_member_rejects_writes_and_still_serves_a_snapshot() {
         assert!(error.message().contains(NOTICED), "{why}: {error}");
         assert_eq!(page(hosts.address(0), "GET", "/health").await.status, 503, "{why}");
         assert_eq!(page(hosts.address(0), "GET", "/livez").await.status, 200, "{why}: a restart loses all");
-        let mut maintenance = MaintenanceClient::new(hosts.connect(0).await);
+        let mut maintenance = hosts.connect(0).await.maintenance();
         let error = soon(maintenance.defragment(DefragmentRequest {})).await.expect_err(why);
         assert!(error.message().contains(NOTICED), "{why}: {error}");
         let backup =
             hosts.keelson(&format!("backup --to=backups --endpoints={}", hosts.address(0))).output().unwrap();
         assert!(String::from_utf8_lossy(&backup.stderr).contains(NOTICED), "{why}: {backup:?}");
-        let mut chunks = soon(maintenance.snapshot(SnapshotRequest {})).await.expect(why).into_inner();
-        let mut snapshot = Vec::new();
-        while let Some(chunk) = soon(chunks.message()).await.expect(why) {
-            snapshot.extend_from_slice(&chunk.blob);
-        }
+        let snapshot = saved(hosts.connect(0).await).await;
         assert!(String::from_utf8_lossy(&snapshot).contains("the only copy"), "{why}");
     }
 }
@@ -94,8 +90,7 @@ async fn a_member_with_peers_rebuilds_its_store() {
         assert_eq!(hosts.get(n, why).await.as_deref(), Some("kept"), "{why}");
     }
     // The moved store lacks later writes and votes.
-    hosts.kill(0);
-    fs::remove_dir_all(hosts.dir(0)).unwrap();
+    hosts.lose(0);
     fs::rename(hosts.dir(0).with_extension("moved"), hosts.dir(0)).unwrap();
     hosts.spawn(0, 3, "");
     hosts.logs(0, "replace the member");

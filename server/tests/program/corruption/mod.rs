@@ -8,8 +8,9 @@ mod missing;
 
 use std::os::unix::fs::FileExt as _;
 
+use crate::common::eventually;
 use crate::common::hosts::Hosts;
-use crate::common::{eventually, page};
+use crate::common::scrape::Scrape;
 use cluster::{Cluster, Fault};
 
 async fn all_are_repaired(cluster: &Cluster) {
@@ -141,14 +142,8 @@ async fn a_member_that_has_applied_a_lost_entry_keeps_its_files_and_rejoins() {
     cluster.hosts.logs(0, "snapshot installed");
     all_are_repaired(&cluster).await;
     cluster.place(0, ".seg.diverged", 1);
-    let reported = async || {
-        let metrics = page(cluster.hosts.address(0), "GET", "/metrics").await.text;
-        metrics
-            .lines()
-            .any(|line| line.strip_prefix("keelson_diverged_bytes ").is_some_and(|it| it != "0"))
-            .then_some(())
-    };
-    eventually("the metric", reported).await;
+    let diverged = async || Scrape::of(cluster.hosts.address(0)).await.value("keelson_diverged_bytes");
+    eventually("the metric", async || (diverged().await > 0.0).then_some(())).await;
     cluster.defragment().await;
     cluster.hosts.logs(0, "delete `*.diverged`");
 }

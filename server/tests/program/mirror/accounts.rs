@@ -1,15 +1,15 @@
 //! The mirror between clusters with different users, roles and credentials.
 
-use std::net::SocketAddr;
-
 use server_base::client::{Client, ClientOptions, PemPaths};
 use server_base::protocol::pb::authpb::Permission;
 use server_base::protocol::pb::etcdserverpb as pb;
 
 use super::{Mirror, connect};
+use crate::common::auth::new_password;
 use crate::common::authority::Authority;
 use crate::common::hosts::Hosts;
 use crate::common::kv::put;
+use crate::common::local;
 use crate::common::program::port;
 
 /// Changes users or roles, by a `command` that resembles etcdctl's.
@@ -21,9 +21,7 @@ async fn change(client: &Client, command: &str) {
             auth.user_add(pb::AuthUserAddRequest { name, password, ..Default::default() }).await.map(drop)
         }
         ["user", "passwd", name, password] => {
-            let (name, password) = (name.into(), password.into());
-            let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
-            auth.user_change_password(request).await.map(drop)
+            auth.user_change_password(new_password(name, password)).await.map(drop)
         }
         ["user", "delete", name] => {
             auth.user_delete(pb::AuthUserDeleteRequest { name: name.into() }).await.map(drop)
@@ -80,7 +78,7 @@ async fn each_side_has_its_own_ca_certificate_and_password() {
         let (authority, ca) = (Authority::new(name), dir.path().join(format!("{name}-ca.crt")));
         std::fs::write(&ca, &authority.pem).expect("written");
         let (certificate, key) = authority.issue("root", "127.0.0.1", |_| {}).write(dir.path(), name);
-        let address = SocketAddr::from(([127, 0, 0, 1], port()));
+        let address = local(port());
         let options = ClientOptions {
             endpoints: vec![address.to_string()],
             trusted_ca: Some(ca.clone()),

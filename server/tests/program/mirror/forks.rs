@@ -6,7 +6,7 @@ use server_base::protocol::pb::etcdserverpb as pb;
 
 use super::{DEADLINE, Mirror, connect, content};
 use crate::common::hosts::Hosts;
-use crate::common::kv::{put, put_request};
+use crate::common::kv::{deletion, put};
 use crate::common::program::port;
 use crate::common::surroundings::Proxy;
 
@@ -18,8 +18,7 @@ async fn write(cluster: &Hosts, script: &str) -> i64 {
         if let Ok(revision) = word.parse() {
             client.kv().compact(pb::CompactionRequest { revision, physical: true }).await.expect("compacted");
         } else if let Some(key) = word.strip_prefix('-') {
-            let request = pb::DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() };
-            client.kv().delete_range(request).await.expect("deleted");
+            client.kv().delete_range(deletion(key, "")).await.expect("deleted");
         } else {
             put(&client, word, "v").await;
         }
@@ -82,9 +81,8 @@ async fn a_rejected_target_is_not_compacted() {
 #[tokio::test]
 async fn a_copy_that_lacks_a_compaction_is_followed_across_a_restart_of_the_source() {
     let (mut source, target) = (cluster("", "a a b -b c 3").await, cluster("", "a a b -b").await);
-    let mirror = Mirror::start(&[source.address(0)], &[target.address(0)]);
-    let large = put_request("large", "v".repeat(5000));
-    connect(source.address(0)).await.kv().put(large).await.expect("put");
+    let mirror = Mirror::between(&source, &target);
+    put(&source.address(0), "large", "v".repeat(5000)).await;
     mirror.reaches(write(&source, "c -a").await).await;
     source.restart(0, 1);
     write(&source, "b large").await;

@@ -11,6 +11,7 @@ use super::{Mirror, connect, content, grant, until};
 use crate::common::authority::Authority;
 use crate::common::hosts::Hosts;
 use crate::common::kv::{put, put_leased};
+use crate::common::local;
 use crate::common::program::port;
 use crate::common::surroundings::Proxy;
 
@@ -51,14 +52,12 @@ async fn one_cluster_is_rejected_as_both_sides_but_two_with_one_id_are_not() {
     let peer = format!("http://127.0.0.1:{}", port());
     let flags = format!("--initial-advertise-peer-urls={peer} --initial-cluster=m0={peer}");
     let (source, target) = (Hosts::with_topology(&flags).found(1), Hosts::with_topology(&flags).found(1));
-    let cluster_id = async |address| {
-        let status = connect(address).await.maintenance().status(pb::StatusRequest {}).await;
-        status.expect("a status").into_inner().header.expect("a header").cluster_id
-    };
-    assert_eq!(cluster_id(source.address(0)).await, cluster_id(target.address(0)).await);
+    let cluster_id =
+        async |hosts: &Hosts| hosts.connect(0).await.status().await.header.expect("a header").cluster_id;
+    assert_eq!(cluster_id(&source).await, cluster_id(&target).await);
     let (before, alias) = (content(source.address(0)).await, Proxy::to(source.address(0).port()));
     Mirror::begin(&[source.address(0)], &[alias.address()], &[]).lines.find("the same cluster as the source");
-    Mirror::start(&[source.address(0)], &[target.address(0)]).cut_over();
+    Mirror::between(&source, &target).cut_over();
     for cluster in [source, target] {
         assert_eq!(content(cluster.address(0)).await, before);
     }
@@ -67,8 +66,7 @@ async fn one_cluster_is_rejected_as_both_sides_but_two_with_one_id_are_not() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_cutover_waits_for_a_writer_that_still_runs() {
     let (source, target) = (Hosts::with_topology("").found(1), Hosts::with_topology("").found(1));
-    let (mirror, client) =
-        (Mirror::start(&[source.address(0)], &[target.address(0)]), connect(source.address(0)).await);
+    let (mirror, client) = (Mirror::between(&source, &target), connect(source.address(0)).await);
     let writer = tokio::spawn(async move {
         let mut ticks = tokio::time::interval(Duration::from_millis(100));
         loop {
@@ -113,7 +111,7 @@ async fn the_mirror_logs_in_again_over_tls_when_its_token_expires() {
     let ca = dir.path().join("ca.crt");
     std::fs::write(&ca, &authority.pem).expect("written");
     let (certificate, key) = authority.issue("", "127.0.0.1", |_| {}).write(dir.path(), "server");
-    let addresses = [port(), port()].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+    let addresses = [port(), port()].map(local);
     let _clusters = addresses.map(|address| {
         let (certificate, key) = (certificate.display(), key.display());
         let flags = format!(

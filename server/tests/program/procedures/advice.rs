@@ -1,11 +1,9 @@
 //! Follows the advice of a member that cannot repair itself.
 
-use server_base::protocol::pb::etcdserverpb::{DefragmentRequest, MemberRemoveRequest, StatusRequest};
+use server_base::protocol::pb::etcdserverpb::MemberRemoveRequest;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::SHARED_FLAGS;
-use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::hosts::Hosts;
 use crate::common::program::READY;
 use crate::common::{eventually, page, soon};
@@ -47,16 +45,16 @@ async fn a_rebuild_without_a_quorum_rejects_clients_and_advises_a_recovery() {
 async fn remove_during_a_rebuild(removed: usize) -> Hosts {
     let mut hosts = Hosts::new(SHARED_FLAGS).found(5);
     hosts.put(4, "key", "value").await;
-    let status = MaintenanceClient::new(hosts.connect(removed).await).status(StatusRequest {}).await.unwrap();
+    let status = hosts.connect(removed).await.status().await;
     hosts.stop(4);
     hosts.get(3, "key").await;
     hosts.kill(3);
     remove(&hosts, 3, ".seg");
     hosts.spawn(3, 5, "");
     assert!(hosts.logs(3, "etcdctl member remove").contains("needs a response from members"));
-    let request = MemberRemoveRequest { id: status.into_inner().header.unwrap().member_id };
+    let request = MemberRemoveRequest { id: status.header.unwrap().member_id };
     let remove = async || {
-        let mut cluster = ClusterClient::new(hosts.connect(0).await);
+        let mut cluster = hosts.connect(0).await.cluster();
         (cluster.member_remove(request).await.is_ok() || hosts.members(0).await == 4).then_some(())
     };
     eventually("the removal", remove).await;
@@ -87,7 +85,7 @@ async fn a_single_member_passes_its_scrub_after_an_overwrite_and_a_compaction() 
         let revision = hosts.put(0, "/secrets/key", &"corrupt ".repeat(1000)).await;
         if defragments {
             hosts.compact(0, revision).await;
-            MaintenanceClient::new(hosts.connect(0).await).defragment(DefragmentRequest {}).await.unwrap();
+            hosts.connect(0).await.defragment().await;
         }
         let find = |path: std::path::PathBuf| {
             let at = memchr::memmem::find(&std::fs::read(&path).ok()?, b"corrupt corrupt")?;

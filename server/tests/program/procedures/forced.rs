@@ -60,8 +60,7 @@ async fn a_forgotten_flag_acts_only_without_a_majority() {
 
     // The dropped members form a majority of their own, which does not count.
     hosts.stop(0);
-    (1..3).for_each(|n| hosts.spawn(n, 3, ""));
-    (1..3).for_each(|n| drop(hosts.logs(n, READY)));
+    hosts.start_together(&[1, 2], 3, "");
     hosts.put(1, "elsewhere", "yes").await;
     hosts.start(0, 1, FORCE);
     hosts.logs(0, FORCING);

@@ -8,9 +8,7 @@ use super::SHARED_FLAGS;
 use super::mistakes::{assert_has, default_revision, recover};
 use super::recover::{GROUPS, number_after, resume_watch, run, run_at};
 use super::standby::{EXISTING, add_standby, until_replicated};
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::deletion;
 use crate::common::{page, until};
 
 const BACKUP: &str = "backup --to backups";
@@ -78,9 +76,7 @@ async fn a_deletion_from_before_two_recoveries_is_found() {
         let mut hosts = Hosts::new(SHARED_FLAGS);
         hosts.start(0, 1, flags);
         let revision = hosts.put(0, "shop/a", "1").await;
-        let delete = deletion("shop/a", "");
-        let mut kv = KvClient::new(hosts.connect(0).await);
-        kv.delete_range(delete).await.unwrap();
+        hosts.connect(0).await.delete("shop/a", "").await;
         for _ in 0..2 {
             run(&hosts, BACKUP).unwrap();
             hosts.stop(0);

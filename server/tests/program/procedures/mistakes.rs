@@ -5,12 +5,10 @@ use server_base::protocol::pb::etcdserverpb as pb;
 use super::SHARED_FLAGS;
 use super::recover::{GROUPS, number_after, resume_watch, run, run_at};
 use super::standby::{EXISTING, add_standby, until_replicated};
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
+use crate::common::auth::add_user;
 use crate::common::eventually;
 use crate::common::hosts::Hosts;
 use crate::common::kv::grant;
-use crate::common::program::READY;
 
 const BACKUP: &str = "backup --to backups --keep 1";
 
@@ -161,11 +159,7 @@ async fn an_undo_needs_force_after_any_change_but_not_after_a_mere_start() {
     hosts.start(0, 1, GROUPS);
     let revision = hosts.put(0, "key", "value").await;
     let grant = async |hosts: &Hosts, id| grant(&hosts.connect(0).await, id, 600).await;
-    let add_user = async |hosts: &Hosts, name: &str| {
-        let options = Some(server_base::protocol::pb::authpb::UserAddOptions { no_password: true });
-        let user = pb::AuthUserAddRequest { name: name.into(), options, ..Default::default() };
-        AuthClient::new(hosts.connect(0).await).user_add(user).await.unwrap();
-    };
+    let add_user = async |hosts: &Hosts, name: &str| add_user(&hosts.connect(0).await, name, None).await;
     grant(&hosts, 7).await;
     add_user(&hosts, "ada").await;
     assert_has(&run(&hosts, undo).unwrap_err(), &["must be stopped"]);
@@ -185,8 +179,7 @@ async fn an_undo_needs_force_after_any_change_but_not_after_a_mere_start() {
     hosts.start(0, 1, GROUPS);
     grant(&hosts, 8).await;
     add_user(&hosts, "bob").await;
-    let learner = pb::MemberAddRequest { peer_ur_ls: vec![hosts.peer_url(1)], is_learner: true };
-    ClusterClient::new(hosts.connect(0).await).member_add(learner).await.unwrap();
+    hosts.connect(0).await.add_member(&hosts.peer_url(1), true).await.unwrap();
     hosts.kill(0);
     assert_has(
         &run(&hosts, undo).unwrap_err(),
@@ -220,12 +213,10 @@ async fn a_repeated_undo_goes_back_one_generation() {
 
 #[tokio::test]
 async fn a_removed_member_is_not_told_to_start_as_usual() {
-    let mut hosts = Hosts::new(SHARED_FLAGS);
-    (0..3).for_each(|n| hosts.spawn(n, 3, ""));
-    (0..3).for_each(|n| drop(hosts.logs(n, READY)));
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(3);
     hosts.stop(2);
     let remove = async || {
-        let mut cluster = ClusterClient::new(hosts.connect(0).await);
+        let mut cluster = hosts.connect(0).await.cluster();
         let list = cluster.member_list(pb::MemberListRequest { linearizable: true }).await.ok()?.into_inner();
         let Some(member) = list.members.iter().find(|member| member.name == "m2") else { return Some(()) };
         cluster.member_remove(pb::MemberRemoveRequest { id: member.id }).await.ok().map(drop)

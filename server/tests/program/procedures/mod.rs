@@ -31,11 +31,7 @@ fn systemd_hears_of_readiness_only_with_a_quorum() {
     let path = hosts.root().join("notify");
     let manager = UnixDatagram::bind(&path).unwrap();
     manager.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
-    let next = || {
-        let mut text = [0; 64];
-        let len = manager.recv(&mut text).unwrap();
-        String::from_utf8_lossy(&text[..len]).into_owned()
-    };
+    let next = || crate::process::told(&manager);
     let (_running, lines) = Running::begin(hosts.command(0, 3, "").env("NOTIFY_SOCKET", path));
     lines.find(READY);
     // The second notification comes five seconds after the member began to serve without a quorum.

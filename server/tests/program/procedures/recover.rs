@@ -3,11 +3,10 @@
 use server_base::protocol::pb::etcdserverpb as pb;
 
 use super::SHARED_FLAGS;
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
+use crate::common::auth::add_user;
 use crate::common::hosts::Hosts;
 use crate::common::kv::{grant, next, open_watch, put_leased, watch_of};
-use crate::common::program::{READY, keelson};
+use crate::common::program::keelson;
 
 pub(super) const GROUPS: &str = "--raft-groups=3 --raft-boundaries=b,l";
 
@@ -41,8 +40,7 @@ pub(super) async fn resume_watch(hosts: &Hosts, start_revision: i64) -> i64 {
 async fn neither_a_watch_nor_an_old_member_crosses_the_loss() {
     for flags in ["", GROUPS] {
         let mut hosts = Hosts::new(SHARED_FLAGS);
-        (0..3).for_each(|n| hosts.spawn(n, 3, flags));
-        (0..3).for_each(|n| drop(hosts.logs(n, READY)));
+        hosts.start_together(&[0, 1, 2], 3, flags);
         let kept = hosts.put(0, "kept", "yes").await;
         hosts.stop(0);
         let seen = hosts.put(1, "lost", "yes").await;
@@ -86,8 +84,7 @@ async fn the_configuration_stays_and_backups_go_on() {
     let old = hosts.put(0, "key", "old").await;
     grant(&hosts.connect(0).await, 7, 600).await;
     put_leased(&hosts.connect(0).await, "key", "leased", 7).await;
-    let user = pb::AuthUserAddRequest { name: "ada".into(), password: "secret".into(), ..Default::default() };
-    AuthClient::new(hosts.connect(0).await).user_add(user).await.unwrap();
+    add_user(&hosts.connect(0).await, "ada", Some("secret")).await;
     std::fs::write(hosts.root().join("policy"), "quotas: [{prefix: k, hard_keys: 9}]").unwrap();
     for words in
         ["policy set policy", "ranges policy set --split-bytes 900MiB", "groups add", "backup --to backups"]
@@ -108,9 +105,9 @@ async fn the_configuration_stays_and_backups_go_on() {
     assert!(number_after(&run(&hosts, "recover --data-dir m0").unwrap(), "new revision: ") > 1_000_000_503);
     hosts.start(0, 1, &flags);
     assert_eq!((hosts.get(0, "key").await.as_deref(), configuration(&hosts)), (Some("leased"), before));
-    let users = AuthClient::new(hosts.connect(0).await).user_list(pb::AuthUserListRequest {}).await.unwrap();
+    let users = hosts.connect(0).await.auth().user_list(pb::AuthUserListRequest {}).await.unwrap();
     assert_eq!(users.into_inner().users, ["ada"]);
-    LeaseClient::new(hosts.connect(0).await).lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await.unwrap();
+    hosts.connect(0).await.revoke(7).await;
     assert_eq!(hosts.get(0, "key").await, None, "the key was still attached");
     run(&hosts, "backup --to backups").unwrap();
 

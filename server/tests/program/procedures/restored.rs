@@ -5,10 +5,8 @@ use server_base::protocol::pb::etcdserverpb as pb;
 use super::SHARED_FLAGS;
 use super::recover::{GROUPS, resume_watch, run};
 use crate::common::bolt::saved;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::hosts::Hosts;
-use crate::common::kv::{deletion, grant, put_leased, try_put};
+use crate::common::kv::{grant, put_leased, try_put};
 use crate::common::program::READY;
 use crate::common::{soon, until};
 
@@ -20,13 +18,6 @@ fn create(hosts: &Hosts, n: usize, listed: usize, subcommand: &str) {
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
 }
 
-fn lose(hosts: &mut Hosts, members: std::ops::Range<usize>) {
-    for n in members {
-        hosts.kill(n);
-        std::fs::remove_dir_all(hosts.dir(n)).unwrap();
-    }
-}
-
 fn set_policy(hosts: &Hosts, command: &str, policy: &str) {
     std::fs::write(hosts.root().join("policy.yaml"), policy).unwrap();
     run(hosts, &format!("{command} set policy.yaml")).unwrap();
@@ -35,7 +26,7 @@ fn set_policy(hosts: &Hosts, command: &str, policy: &str) {
 /// Renews a lease, and returns its time to live.
 async fn renew(hosts: &Hosts, id: i64) -> i64 {
     let requests = futures_util::stream::iter([pb::LeaseKeepAliveRequest { id }]);
-    let responses = LeaseClient::new(hosts.connect(0).await).lease_keep_alive(requests).await;
+    let responses = hosts.connect(0).await.lease().lease_keep_alive(requests).await;
     soon(responses.unwrap().into_inner().message()).await.unwrap().unwrap().ttl
 }
 
@@ -71,7 +62,7 @@ async fn members_agree_on_a_higher_revision_end_the_sessions_and_keep_the_polici
             hosts.start(2, 3, "");
             seen = hosts.put(2, "key", "late").await;
             assert_eq!(seen, first + 1, "{source}");
-            lose(&mut hosts, 0..3);
+            (0..3).for_each(|n| hosts.lose(n));
         }
 
         create(&hosts, 0, 1, "restore --from=backups --bump-revision=0");
@@ -91,7 +82,7 @@ async fn the_keys_of_an_ended_session_live_out_their_time_also_across_a_restart(
         }
         run(&hosts, "backup --to backups").unwrap();
         if step == "restore" {
-            lose(&mut hosts, 0..1);
+            hosts.lose(0);
             create(&hosts, 0, 1, "restore --from=backups");
         } else {
             hosts.stop(0);
@@ -116,12 +107,12 @@ async fn a_restored_member_serves_nothing_below_the_new_revision() {
     let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
     hosts.put(0, "key", "value").await;
     run(&hosts, "backup --to backups").unwrap();
-    lose(&mut hosts, 0..1);
+    hosts.lose(0);
     (0..2).for_each(|n| create(&hosts, n, 3, "restore --from=backups"));
     hosts.spawn(0, 3, "");
     hosts.logs(0, READY);
     let get = pb::RangeRequest { key: "key".into(), serializable: true, ..Default::default() };
-    let error = KvClient::new(hosts.connect(0).await).range(get).await.unwrap_err();
+    let error = hosts.connect(0).await.kv().range(get).await.unwrap_err();
     assert_eq!(error.code(), tonic::Code::Unavailable, "{error}");
     hosts.start(1, 3, "");
     assert_eq!(hosts.get(0, "key").await.as_deref(), Some("value"));
@@ -149,13 +140,13 @@ async fn a_location_accepts_the_restore_of_its_grown_cluster_but_no_copy_on_othe
         let mut hosts = Hosts::new(&format!("{SHARED_FLAGS} {flags}")).found(1);
         hosts.add(1).await;
         run(&hosts, &format!("backup --to backups{clean}")).unwrap();
-        lose(&mut hosts, 0..2);
+        (0..2).for_each(|n| hosts.lose(n));
         (0..2).for_each(|n| create(&hosts, n, 2, "restore --from=backups"));
         hosts.start_together(&[0, 1], 2, "");
         run(&hosts, "backup --to backups").unwrap();
 
         // These take their identity at their first start.
-        lose(&mut hosts, 0..2);
+        (0..2).for_each(|n| hosts.lose(n));
         for n in 0..3 {
             run(&hosts, format!("restore --from=backups --data-dir=m{n} {flags}").trim()).unwrap();
         }
@@ -174,10 +165,10 @@ async fn an_undo_does_not_bring_back_what_a_restore_has_rolled_back() {
     let good = hosts.put(0, "app/good", "1").await;
     hosts.put(0, "app/bad", "1").await;
     run(&hosts, "backup --to backups").unwrap();
-    lose(&mut hosts, 0..1);
+    hosts.lose(0);
     create(&hosts, 0, 1, &format!("restore --from=backups --at={good}"));
     hosts.start(0, 1, "");
-    KvClient::new(hosts.connect(0).await).delete_range(deletion("app/good", "")).await.unwrap();
+    hosts.connect(0).await.delete("app/good", "").await;
     run(&hosts, "backup --to backups").unwrap();
     run(&hosts, "restore --from backups --prefix app/ --before-delete").unwrap();
     assert_eq!([hosts.get(0, "app/good").await, hosts.get(0, "app/bad").await], [Some("1".to_owned()), None]);

@@ -6,7 +6,6 @@ use server_base::protocol::pb::etcdserverpb as pb;
 use tonic::Code;
 
 use super::SHARED_FLAGS;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
 
 const RETENTION: Duration = Duration::from_secs(6);
@@ -14,7 +13,7 @@ const UPTIME: Duration = Duration::from_secs(2);
 
 async fn is_compacted(hosts: &Hosts, revision: i64) -> bool {
     let get = pb::RangeRequest { key: "key".into(), revision, ..Default::default() };
-    let response = KvClient::new(hosts.connect(0).await).range(get).await;
+    let response = hosts.connect(0).await.kv().range(get).await;
     response.is_err_and(|status| status.code() == Code::OutOfRange)
 }
 

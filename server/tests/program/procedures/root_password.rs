@@ -1,35 +1,29 @@
 //! Resets a lost root password as docs/operate/security.md describes.
 
-use server_base::protocol::pb::etcdserverpb as pb;
 use tonic::Code;
 
 use super::SHARED_FLAGS;
-use crate::common::auth::enable_auth;
+use crate::common::auth::{authenticate, enable_auth, new_password, with_token};
 use crate::common::authority::Authority;
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
-use crate::common::program::{READY, port};
+use crate::common::kv::range;
+use crate::common::program::port;
 use crate::common::{Connection, eventually};
 
 /// Logs in as root at member `n`. `None` if the password is wrong.
 async fn token(hosts: &Hosts, n: usize, password: &str) -> Option<String> {
-    let login = pb::AuthenticateRequest { name: "root".into(), password: password.into() };
-    eventually("a login", async || {
-        match AuthClient::new(hosts.connect(n).await).authenticate(login.clone()).await {
-            Ok(response) => Some(Some(response.into_inner().token)),
-            Err(status) => (status.code() == Code::InvalidArgument).then_some(None),
-        }
-    })
-    .await
+    let attempt = async || match authenticate(&hosts.connect(n).await, "root", password).await {
+        Ok(token) => Some(Some(token)),
+        Err(status) => (status.code() == Code::InvalidArgument).then_some(None),
+    };
+    eventually("a login", attempt).await
 }
 
 #[tokio::test]
 async fn the_owner_of_a_member_resets_the_root_password_with_a_temporary_ca() {
     for count in [1, 3] {
         let mut hosts = Hosts::new(SHARED_FLAGS);
-        (0..count).for_each(|n| hosts.spawn(n, count, "--bcrypt-cost=4"));
-        (0..count).for_each(|n| drop(hosts.logs(n, READY)));
+        hosts.start_together(&Vec::from_iter(0..count), count, "--bcrypt-cost=4");
         hosts.put(0, "key", "value").await;
         enable_auth(hosts.connect(0).await, &[("root", "lost")], None).await;
         hosts.stop(0);
@@ -43,14 +37,10 @@ async fn the_owner_of_a_member_resets_the_root_password_with_a_temporary_ca() {
              --client-cert-auth --trusted-ca-file=rescue.crt --bcrypt-cost=4"
         );
         hosts.start(0, count, &rescue);
-        let change = pb::AuthUserChangePasswordRequest {
-            name: "root".into(),
-            password: "new".into(),
-            ..Default::default()
-        };
+        let change = new_password("root", "new");
         eventually("the new password", async || {
             let stream = ca.client(Some(&root)).connect(port, "h2").await.ok()?;
-            AuthClient::new(Connection::over(stream).await).user_change_password(change.clone()).await.ok()
+            Connection::over(stream).await.auth().user_change_password(change.clone()).await.ok()
         })
         .await;
         hosts.stop(0);
@@ -58,9 +48,8 @@ async fn the_owner_of_a_member_resets_the_root_password_with_a_temporary_ca() {
         hosts.start(0, count, "");
         for n in 0..count {
             assert_eq!(token(&hosts, n, "lost").await, None);
-            let mut get = tonic::Request::new(pb::RangeRequest { key: "key".into(), ..Default::default() });
-            get.metadata_mut().insert("token", token(&hosts, n, "new").await.unwrap().parse().unwrap());
-            let pairs = KvClient::new(hosts.connect(n).await).range(get).await.unwrap().into_inner().kvs;
+            let get = with_token(&*token(&hosts, n, "new").await.unwrap(), range("key", ""));
+            let pairs = hosts.connect(n).await.kv().range(get).await.unwrap().into_inner().kvs;
             assert_eq!(pairs[0].value, "value");
         }
     }

@@ -4,16 +4,12 @@ use server_base::protocol::pb::etcdserverpb as pb;
 
 use super::recover::run;
 use super::{FORCE, SHARED_FLAGS};
-use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
-use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::auth::add_user;
 use crate::common::hosts::Hosts;
 use crate::common::kv::{grant, put_leased};
 use crate::common::program::port;
 use crate::common::scrape::Scrape;
-use crate::common::{eventually, page};
+use crate::common::{eventually, local, page};
 
 pub(super) const EXISTING: &str = "--initial-cluster-state=existing";
 /// The lease's TTL outlasts any test run.
@@ -30,8 +26,7 @@ pub(super) async fn add_standby(hosts: &mut Hosts) {
 /// Waits until the standby has `key`. It closes its connections while it lags.
 pub(super) async fn until_replicated(hosts: &Hosts, key: &'static str) {
     let get = pb::RangeRequest { key: key.into(), serializable: true, ..Default::default() };
-    let read =
-        async || KvClient::new(hosts.connect(1).await).range(get.clone()).await.ok()?.into_inner().kvs.pop();
+    let read = async || hosts.connect(1).await.kv().range(get.clone()).await.ok()?.into_inner().kvs.pop();
     eventually(key, read).await;
 }
 
@@ -39,7 +34,7 @@ pub(super) async fn until_replicated(hosts: &Hosts, key: &'static str) {
 async fn listed(hosts: &Hosts, via: usize, name: &str, holds: fn(&pb::Member) -> bool) -> pb::Member {
     let find = async || {
         let request = pb::MemberListRequest { linearizable: true };
-        let list = ClusterClient::new(hosts.connect(via).await).member_list(request).await.ok()?;
+        let list = hosts.connect(via).await.cluster().member_list(request).await.ok()?;
         list.into_inner().members.into_iter().find(|member| member.name == name && holds(member))
     };
     eventually(name, find).await
@@ -55,9 +50,7 @@ async fn it_has_the_keys_users_and_leases_from_its_absence_after_the_site_is_los
         until_replicated(&hosts, "lock").await;
 
         hosts.kill(1);
-        let options = Some(server_base::protocol::pb::authpb::UserAddOptions { no_password: true });
-        let user = pb::AuthUserAddRequest { name: "ada".into(), options, ..Default::default() };
-        AuthClient::new(hosts.connect(0).await).user_add(user).await.unwrap();
+        add_user(&hosts.connect(0).await, "ada", None).await;
         hosts.put(0, "later", "yes").await;
         hosts.start(1, 2, EXISTING);
         until_replicated(&hosts, "later").await;
@@ -73,12 +66,9 @@ async fn it_has_the_keys_users_and_leases_from_its_absence_after_the_site_is_los
         for (key, want) in [("later", "yes"), ("lock", "held")] {
             assert_eq!(hosts.get(1, key).await.as_deref(), Some(want));
         }
-        let users = AuthClient::new(hosts.connect(1).await).user_list(pb::AuthUserListRequest {}).await;
+        let users = hosts.connect(1).await.auth().user_list(pb::AuthUserListRequest {}).await;
         assert_eq!(users.unwrap().into_inner().users, ["ada"]);
-        LeaseClient::new(hosts.connect(1).await)
-            .lease_revoke(pb::LeaseRevokeRequest { id: 7 })
-            .await
-            .unwrap();
+        hosts.connect(1).await.revoke(7).await;
         assert_eq!(hosts.get(1, "lock").await, None, "the key was still attached");
     }
 }
@@ -93,12 +83,12 @@ async fn it_is_shown_with_its_lag_and_a_voter_joins_automatically_beside_it() {
     assert!(eventually("the sets", async || run(&hosts, "sets").ok()).await.contains("m1(standby)"));
 
     let row = async || {
-        let text = page(([127, 0, 0, 1], status).into(), "GET", "/api/cluster").await.text;
+        let text = page(local(status), "GET", "/api/cluster").await.text;
         let row = serde_json::from_str::<serde_json::Value>(&text).ok()?["members"][1].clone();
         row["lag_seconds"].is_f64().then_some(row)
     };
     assert_eq!(eventually("the lag", row).await["role"], "standby");
-    let metrics = Scrape::new(&page(hosts.address(0), "GET", "/metrics").await.text);
+    let metrics = Scrape::of(hosts.address(0)).await;
     assert_eq!(
         metrics.select("keelson_standby_lag_seconds")[0].labels["standby"],
         format!("{:x}", standby.id)
@@ -130,9 +120,7 @@ async fn it_erases_a_value_when_it_is_defragmented_and_the_voter_says_that_it_is
     assert!(hosts.files(1, "").iter().any(has_secret));
     hosts.put(0, "/secrets/key", "").await;
     hosts.compact(0, hosts.put(0, "later", "").await).await;
-    let defragment = async |n: usize| {
-        MaintenanceClient::new(hosts.connect(n).await).defragment(pb::DefragmentRequest {}).await.unwrap()
-    };
+    let defragment = async |n: usize| hosts.connect(n).await.defragment().await;
     defragment(0).await;
     assert!(hosts.logs(0, "a standby has its own files").contains("5b5b5b5b"));
     let erase = async || {

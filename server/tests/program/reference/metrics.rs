@@ -11,7 +11,6 @@ use server_base::protocol::pb::etcdserverpb::MemberListRequest;
 use server_base::protocol::pb::keelsonpb::{NewMember, PolicySetRequest, SetMemberAddRequest};
 
 use super::{check_page, code, header, row};
-use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::keelsonpb::policies_client::PoliciesClient;
 use crate::common::clients::keelsonpb::sets_client::SetsClient;
 use crate::common::hosts::Hosts;
@@ -90,7 +89,7 @@ async fn the_metrics_page_is_up_to_date() {
 
 /// Uses the member until it exports every family that the source declares, and returns that scrape.
 async fn scrape_all(address: SocketAddr) -> String {
-    let mut cluster = ClusterClient::new(Connection::new(address).await);
+    let mut cluster = Connection::new(address).await.cluster();
     soon(cluster.member_list(MemberListRequest::default())).await.expect("the member list");
     page(address, "GET", "/livez").await;
     let mut declared = BTreeSet::new();

@@ -9,7 +9,7 @@ mod subcommands;
 
 use std::path::Path;
 
-use crate::common::program::keelson;
+use crate::common::program::{keelson, succeeds};
 
 const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test --test program reference::";
 
@@ -27,9 +27,7 @@ fn check_page(name: &str, body: &str) {
 
 /// The output of `keelson COMMAND --help`, with an empty environment and no terminal.
 fn help(command: &[&str]) -> String {
-    let output = keelson(&[]).args(command).arg("--help").output().expect("the binary runs");
-    assert!(output.status.success(), "{command:?}: {output:?}");
-    String::from_utf8(output.stdout).expect("UTF-8")
+    succeeds(keelson(&[]).args(command).arg("--help"))
 }
 
 /// A row of a Markdown table.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::Fixture;
-use crate::backups::expect;
+use crate::common::paths;
 use crate::encrypted_backups::keygen;
 
 const AS_M1: &str =
@@ -12,11 +12,8 @@ const AS_M1: &str =
 
 impl Fixture {
     pub(super) fn files(&self, dirs: &[&str]) -> BTreeMap<PathBuf, Vec<u8>> {
-        let entries = dirs.iter().flat_map(|dir| std::fs::read_dir(self.dir.path().join(dir)).unwrap());
-        entries
-            .map(|entry| entry.unwrap().path())
-            .map(|path| (path.clone(), std::fs::read(path).unwrap()))
-            .collect()
+        let paths = dirs.iter().flat_map(|dir| paths(self.dir.path().join(dir)));
+        paths.map(|path| (path.clone(), std::fs::read(path).unwrap())).collect()
     }
 
     pub(super) fn inspect(&self, dir: &str) -> serde_json::Value {
@@ -36,7 +33,7 @@ async fn directories_stay_unchanged_and_their_backup_has_all_data() {
         let fixture = Fixture::unpack("26b16b3", name);
         let before = fixture.files(dirs);
         let backup = format!("backup --to=backup --from-data-dir={}", dirs.join(" --from-data-dir="));
-        expect(fixture.run(&backup), Ok(&format!("consistent up to revision {}\n", fixture.revision())));
+        fixture.check(&backup, Ok(&format!("consistent up to revision {}\n", fixture.revision())));
         assert!(fixture.files(dirs) == before, "{name}");
         let entry = fixture
             .files(&["backup"])
@@ -45,13 +42,11 @@ async fn directories_stay_unchanged_and_their_backup_has_all_data() {
         assert!(entry.unwrap().1.starts_with(br#"{"format":4,"#), "earlier releases must reject it");
 
         std::fs::remove_dir_all(fixture.dir.path().join("m1")).unwrap();
-        expect(
-            fixture.run(&format!("restore --from=backup --data-dir=m1 --bump-revision=0 {AS_M1}")),
-            Ok("restored"),
-        );
+        fixture
+            .check(&format!("restore --from=backup --data-dir=m1 --bump-revision=0 {AS_M1}"), Ok("restored"));
         let [member] = fixture.start();
         fixture.compare(&member, &["identity ", "member "]).await;
-        expect(fixture.run(&backup), Err("in use by another process"));
+        fixture.check(&backup, Err("in use by another process"));
     }
 }
 
@@ -73,11 +68,11 @@ fn bad_directories_are_rejected_and_a_missing_set_needs_newest_keys() {
             Ok("replica set 1: no directory\nlost: all keys from"),
         ),
     ] {
-        expect(fixture.run(&format!("backup --from-data-dir=m1 {flags}")), wanted);
+        fixture.check(&format!("backup --from-data-dir=m1 {flags}"), wanted);
     }
-    expect(fixture.run("backup --to=b --list"), Ok("offline, newest keys, encrypted"));
+    fixture.check("backup --to=b --list", Ok("offline, newest keys, encrypted"));
     let restored = format!("up to revision {} ", fixture.revision());
-    expect(fixture.run("restore --from=b --identity=key --data-dir=new"), Ok(&restored));
+    fixture.check("restore --from=b --identity=key --data-dir=new", Ok(&restored));
 }
 
 #[test]
@@ -89,8 +84,8 @@ fn the_offline_fixture_gives_every_member_the_same_cluster() {
     let ids = [1, 4].map(|n| {
         let flags =
             format!("--name=m{n} --initial-advertise-peer-urls=unix://m{n}:2380 --initial-cluster={cluster}");
-        expect(
-            fixture.run(&format!("restore --from=backup --data-dir=new{n} --replication-factor=3 {flags}")),
+        fixture.check(
+            &format!("restore --from=backup --data-dir=new{n} --replication-factor=3 {flags}"),
             Ok("restored"),
         );
         let found = fixture.inspect(&format!("new{n}"));

@@ -3,7 +3,7 @@
 use super::record::Client;
 use super::{Fixture, flags};
 use crate::common::program::{Running, port};
-use crate::common::{page, until};
+use crate::common::{local, page, until};
 
 #[tokio::test]
 async fn a_majority_serves_and_the_last_member_follows_later() {
@@ -23,7 +23,7 @@ async fn so_do_two_sets() {
 #[tokio::test]
 async fn a_directory_is_marked_without_a_quorum_and_only_by_a_start() {
     let fixture = Fixture::unpack("30f283f4", "three-groups");
-    let address = ([127, 0, 0, 1], port()).into();
+    let address = local(port());
     let (before, start) = (fixture.files(&["m1"]), flags(1, address));
     for (words, succeeds) in [
         ("check m1", true),

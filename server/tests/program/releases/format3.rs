@@ -9,6 +9,7 @@ use serde_json::{Deserializer, Map, Value};
 use super::record::Client;
 use super::surface::wait_for_metrics;
 use super::{Fixture, Member};
+use crate::common::program::succeeds;
 
 const RELEASES: [&str; 8] =
     ["26b16b3", "26ac069", "5bcff03", "76b3ec2", "d0553f03", "30f283f4", "d1a992d1", "09fabe97"];
@@ -115,9 +116,8 @@ fn state(fixture: &Fixture) -> Map<String, Value> {
 
 /// An array of the objects that a subcommand prints.
 pub(super) fn json(fixture: &Fixture, words: &str) -> Value {
-    let output = fixture.command(&format!("{words} --json")).output().unwrap();
-    assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
-    Deserializer::from_slice(&output.stdout).into_iter::<Value>().map(Result::unwrap).collect()
+    let output = succeeds(&mut fixture.command(&format!("{words} --json")));
+    Deserializer::from_str(&output).into_iter::<Value>().map(Result::unwrap).collect()
 }
 
 /// Equality, except that the objects of `got` may have further fields.

@@ -5,7 +5,7 @@ use super::format3::compare_state;
 use super::surface::wait_for_metrics;
 use super::{Fixture, Member};
 use crate::common::scrape::Scrape;
-use crate::common::{page, until};
+use crate::common::until;
 
 const RELEASES: [&str; 3] = ["30f283f4", "d1a992d1", "09fabe97"];
 
@@ -16,10 +16,12 @@ async fn a_standby_keeps_its_role_and_follows_the_log() {
         let [voter, standby] = fixture.start();
         compare_state(&fixture, &voter).await;
         fixture.compare(&voter, &[]).await.write().await;
-        assert!(metrics(&standby).await.value("keelson_is_standby") > 0.0);
-        let revision = metrics(&voter).await.value("etcd_debugging_mvcc_current_revision");
-        until(async || metrics(&standby).await.value("etcd_debugging_mvcc_current_revision") >= revision)
-            .await;
+        assert!(Scrape::of(standby.address).await.value("keelson_is_standby") > 0.0);
+        let revision = Scrape::of(voter.address).await.value("etcd_debugging_mvcc_current_revision");
+        until(async || {
+            Scrape::of(standby.address).await.value("etcd_debugging_mvcc_current_revision") >= revision
+        })
+        .await;
         // Some metrics appear with the first failure.
         drop(standby);
         wait_for_metrics(release, "standby-metric", &[voter.address]).await;
@@ -58,8 +60,4 @@ async fn a_recovered_member_serves_is_backed_up_and_goes_back() {
         let [member] = fixture.start();
         fixture.compare(&member, &["identity ", "member "]).await;
     }
-}
-
-async fn metrics(member: &Member) -> Scrape {
-    Scrape::new(&page(member.address, "GET", "/metrics").await.text)
 }

@@ -17,7 +17,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-use crate::common::program::{Running, keelson, port};
+use crate::backups::expect;
+use crate::common::local;
+use crate::common::program::{Running, keelson, outcome, port};
 use compat::release_file;
 use record::Client;
 
@@ -52,8 +54,13 @@ impl Fixture {
 
     /// Runs the binary to its end; returns whether it succeeded, and all its output.
     fn run(&self, words: &str) -> (bool, String) {
-        let output = self.command(words).output().unwrap();
-        (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+        outcome(self.command(words).output())
+    }
+
+    /// Runs the binary, and checks its outcome as [`expect`] does.
+    #[track_caller]
+    fn check(&self, words: &str, want: Result<&str, &str>) {
+        expect(self.run(words), want);
     }
 
     /// Starts members without `--initial-cluster`: their directories say who they are.
@@ -67,7 +74,7 @@ impl Fixture {
 
     fn start_members<const N: usize>(&self, numbers: [usize; N], more_flags: &str) -> [Member; N] {
         let begun = numbers.map(|n| {
-            let address = SocketAddr::from(([127, 0, 0, 1], port()));
+            let address = local(port());
             (address, Running::begin(&mut self.command(&format!("{} {more_flags}", flags(n, address)))))
         });
         begun.map(|(address, (process, lines))| {
@@ -81,8 +88,7 @@ impl Fixture {
         let restore = "restore --from=backup --name=m1 --data-dir=m1 --initial-advertise-peer-urls=unix://m1:2380 \
                        --initial-cluster=m1=unix://m1:2380 --bump-revision=0";
         for words in ["backup --to=backup --check", restore] {
-            let (succeeded, output) = self.run(words);
-            assert!(succeeded, "{words}: {output}");
+            self.check(words, Ok(""));
         }
     }
 
@@ -155,30 +161,21 @@ fn check_and_inspect_describe_a_directory_of_c6e6d92() {
 #[test]
 fn a_rejected_start_does_not_convert() {
     let fixture = Fixture::unpack("c6e6d92", "small");
-    let (succeeded, output) =
-        fixture.run(&format!("{} --raft-groups=3", flags(1, ([127, 0, 0, 1], port()).into())));
-    assert!(!succeeded && output.contains("remove the flag"), "{output}");
+    fixture.check(&format!("{} --raft-groups=3", flags(1, local(port()))), Err("remove the flag"));
     assert!(fixture.run("check m1").1.starts_with("format 1"));
 }
 
 #[test]
 fn a_corrupt_directory_of_c6e6d92_is_reported_and_left_unchanged() {
     let fixture = Fixture::unpack("c6e6d92", "one-member");
-    let files = || {
-        let paths =
-            std::fs::read_dir(fixture.dir.path().join("m1")).unwrap().map(|entry| entry.unwrap().path());
-        paths
-            .map(|path| (path.clone(), std::fs::read(path).unwrap()))
-            .collect::<std::collections::BTreeMap<_, _>>()
-    };
+    let files = || fixture.files(&["m1"]);
     let (path, mut bytes) =
         files().into_iter().rfind(|(path, _)| path.extension().is_some_and(|it| it == "tab")).unwrap();
     bytes[30] ^= 1;
     std::fs::write(&path, bytes).unwrap();
     let (before, place) = (files(), format!("{} at offset 20", path.file_name().unwrap().display()));
-    for words in ["check m1".to_owned(), "inspect m1".to_owned(), flags(1, ([127, 0, 0, 1], port()).into())] {
-        let (succeeded, output) = fixture.run(&words);
-        assert!(!succeeded && output.contains(&place), "{words}: {output}");
+    for words in ["check m1".to_owned(), "inspect m1".to_owned(), flags(1, local(port()))] {
+        fixture.check(&words, Err(&place));
         assert!(files() == before, "{words}");
     }
 }

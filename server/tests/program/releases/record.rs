@@ -2,19 +2,20 @@
 
 use std::net::SocketAddr;
 
-use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use server_base::protocol::pb::etcdserverpb as pb;
 use server_base::protocol::pb::mvccpb::KeyValue;
 use tonic::{Code, Request};
 
+use crate::common::auth::{authenticate, with_token};
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
-use crate::common::{Connection, soon};
+use crate::common::kv::{range, watch_of, watch_request};
+use crate::common::{Connection, page, soon, until};
 
 /// More lease time than passes while a fixture is made and tested, seconds.
 const ELAPSED_SECONDS_MAX: i64 = 3600;
@@ -39,29 +40,19 @@ pub(super) struct Client {
 impl Client {
     /// Connects, and waits until the member has a leader and is up to date.
     pub(super) async fn connect(address: SocketAddr, has_users: bool) -> Client {
-        soon(async {
-            while crate::common::page(address, "GET", "/readyz").await.status != 200 {
-                tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-            }
-        })
-        .await;
+        until(async || page(address, "GET", "/readyz").await.status == 200).await;
         let mut client = Client { connection: Connection::new(address).await, token: None };
         if has_users {
             for name in ["alice", "root"] {
-                let login =
-                    pb::AuthenticateRequest { name: name.to_owned(), password: format!("{name}-password") };
-                client.token = Some(call!(client, AuthClient.authenticate, login).token);
+                let token = authenticate(&client.connection, name, &format!("{name}-password")).await;
+                client.token = Some(token.expect("logged in"));
             }
         }
         client
     }
 
     fn request<T>(&self, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        if let Some(token) = &self.token {
-            request.metadata_mut().insert("token", token.parse().unwrap());
-        }
-        request
+        with_token(self.token.as_deref(), message)
     }
 
     pub(super) async fn record(&self) -> Vec<String> {
@@ -74,7 +65,7 @@ impl Client {
         }
         let (mut ranges, mut rows, mut compacted) = (Vec::new(), Vec::new(), 0);
         let read = |revision| async move {
-            let mut kv = KvClient::new(self.connection.clone());
+            let mut kv = self.connection.kv();
             (revision, soon(kv.range(self.request(all(revision)))).await)
         };
         // Only the revision of a recovered store is so high.
@@ -162,10 +153,7 @@ impl Client {
     }
 
     async fn events(&self, start_revision: i64, last: i64) -> Vec<String> {
-        let pb::RangeRequest { key, range_end, .. } = all(0);
-        let create = pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
-        let create =
-            pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
+        let create = watch_request(pb::WatchCreateRequest { start_revision, ..watch_of("\0", "\0") });
         let mut responses =
             call!(self, WatchClient.watch, tokio_stream::once(create).chain(tokio_stream::pending()));
         let (mut lines, mut revision) = (Vec::new(), 0);
@@ -187,7 +175,7 @@ impl Client {
 }
 
 fn all(revision: i64) -> pb::RangeRequest {
-    pb::RangeRequest { key: Bytes::from("\0"), range_end: Bytes::from("\0"), revision, ..Default::default() }
+    pb::RangeRequest { revision, ..range("\0", "\0") }
 }
 
 fn row(pair: &KeyValue) -> String {

@@ -9,9 +9,9 @@ use compat::surface::{assert_commands_exist, listed};
 use tonic::{Code, Request};
 
 use super::Fixture;
-use crate::common::program::{keelson, port};
+use crate::common::program::{keelson, outcome, port};
 use crate::common::scrape::Scrape;
-use crate::common::{Connection, RawCodec, page, page_with, soon};
+use crate::common::{Connection, RawCodec, local, page, page_with, soon};
 
 fn last_release() -> &'static str {
     compat::RELEASES.last().unwrap()
@@ -26,7 +26,7 @@ pub(super) async fn wait_for_metrics(release: &str, kind: &str, members: &[Socke
     let deadline = Instant::now() + Duration::from_secs(20);
     loop {
         for member in members {
-            for (name, kind) in Scrape::new(&page(*member, "GET", "/metrics").await.text).types {
+            for (name, kind) in Scrape::of(*member).await.types {
                 missing.remove(format!("{name} {kind}").as_str());
             }
             if missing.is_empty() {
@@ -41,17 +41,15 @@ pub(super) async fn wait_for_metrics(release: &str, kind: &str, members: &[Socke
 #[test]
 fn subcommands_and_flags_of_the_last_release_exist() {
     assert_commands_exist("keelson", |words| {
-        let output = keelson(&[]).args(&words[1..]).output().unwrap();
-        let help = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(output.status.success(), "{words:?}: {help}");
+        let (succeeded, help) = outcome(keelson(&[]).args(&words[1..]).output());
+        assert!(succeeded, "{words:?}: {help}");
         help
     });
 }
 
 #[tokio::test]
 async fn routes_methods_and_metrics_of_the_last_release_exist() {
-    let (fixture, status) =
-        (Fixture::unpack(last_release(), "one-member"), SocketAddr::from(([127, 0, 0, 1], port())));
+    let (fixture, status) = (Fixture::unpack(last_release(), "one-member"), local(port()));
     let [member] = fixture.start_with(&format!("--listen-status-urls=http://{status}"));
     fixture.compare(&member, &[]).await.write().await;
     for (kind, address, unknown) in

@@ -133,16 +133,16 @@ async fn a_restore_fails_unless_a_new_process_leads() {
 #[tokio::test]
 async fn a_restart_that_is_not_possible_needs_a_flag() {
     let cluster = Cluster::with_backlog().await;
-    expect(cluster.run(RESTORE), Err("does not exist"));
+    cluster.check(RESTORE, Err("does not exist"));
     cluster.put(LEASE, "k8s:enc:aescbc:v1:key:x").await;
-    expect(cluster.run(RESTORE), Err("is encrypted at rest"));
+    cluster.check(RESTORE, Err("is encrypted at rest"));
     cluster.lead("old").await;
-    expect(cluster.run(format!("{RESTORE} --dry-run")), Ok("waits 4s for it to exit"));
+    cluster.check(format!("{RESTORE} --dry-run"), Ok("waits 4s for it to exit"));
     assert!(cluster.values(OWNER).await.is_empty());
-    expect(cluster.run(format!("{RESTORE} --no-controller-restart")), Ok("is not restarted"));
+    cluster.check(format!("{RESTORE} --no-controller-restart"), Ok("is not restarted"));
     // An edit is reverted without a restart.
     cluster.put(DEPENDENT, [object("dependent", &["owner"]), b" ".into()].concat()).await;
-    expect(cluster.run(RESTORE), Ok("1 reverted"));
+    cluster.check(RESTORE, Ok("1 reverted"));
     assert_eq!(cluster.lease().await["holderIdentity"], "old");
 }
 
@@ -202,7 +202,7 @@ async fn the_lease_of_another_restore_is_taken_only_once_it_has_expired() {
     let errors = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
     assert!(errors.contains("another restore holds"), "{errors}");
 
-    expect(cluster.run(format!("{RESTORE} --restart-timeout 1s")), Err("the objects are restored"));
+    cluster.check(format!("{RESTORE} --restart-timeout 1s"), Err("the objects are restored"));
     assert_eq!(cluster.values(OWNER).await.len(), 1);
 }
 
@@ -218,10 +218,8 @@ async fn objects_are_recognized_under_another_etcd_prefix() {
     for key in keys {
         cluster.put(key, object("second", &[])).await;
     }
-    expect(
-        cluster.run(format!("restore --prefix / --at {at}")),
-        Ok("restore each control plane's prefix separately"),
-    );
+    cluster
+        .check(format!("restore --prefix / --at {at}"), Ok("restore each control plane's prefix separately"));
     for (key, uid) in keys.into_iter().zip(["second", "second", "first"]) {
         assert_eq!(cluster.values(key).await, [object(uid, &[])], "{key}");
     }

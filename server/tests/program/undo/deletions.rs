@@ -33,7 +33,7 @@ async fn each_key_returns_with_its_last_value_and_live_keys_keep_theirs() {
             expect(result, Ok("2 recreated, 0 reverted, 0 deleted, 0 left deleted"));
             let result = cluster.run(format!("{undo} --prefix k/"));
             expect(result, Ok("only --at reverts it: k/e"));
-            expect(cluster.run(format!("{undo} --exact-key k/e")), Err("nothing was restored"));
+            cluster.check(format!("{undo} --exact-key k/e"), Err("nothing was restored"));
             assert_eq!(cluster.values("k/").await, ["a", "b", "c", "d", "again", "new"], "{flags} {ending}");
         }
     }
@@ -47,9 +47,9 @@ async fn deletions_are_found_across_compactions_and_backups() {
         .await;
     let undo = "restore --prefix k/ --before-delete";
     assert_eq!(cluster.listed(&format!("{undo} --dry-run")), ["k/d"]);
-    expect(cluster.run(format!("{undo} --dry-run")), Ok("stay deleted, and are not listed"));
-    expect(cluster.run(format!("{undo}=k/c --from backups --dry-run")), Ok("2 would be recreated"));
-    expect(cluster.run(format!("{undo} --from backups")), Ok("between it and the deletion are missing"));
+    cluster.check(format!("{undo} --dry-run"), Ok("stay deleted, and are not listed"));
+    cluster.check(format!("{undo}=k/c --from backups --dry-run"), Ok("2 would be recreated"));
+    cluster.check(format!("{undo} --from backups"), Ok("between it and the deletion are missing"));
     assert_eq!(cluster.values("k/").await, ["a", "b", "c", "d"]);
 }
 
@@ -58,10 +58,10 @@ async fn backups_revert_live_keys_only_with_at() {
     let cluster = Cluster::new(1, "").await;
     cluster.play("k/a=old k/b=old k/c=old -k/c backup -k/a k/b=new").await;
     let restore = "restore --prefix k/ --from backups";
-    expect(cluster.run(restore), Ok("only --at reverts it: k/b"));
-    expect(cluster.run(restore), Err("nothing was restored"));
+    cluster.check(restore, Ok("only --at reverts it: k/b"));
+    cluster.check(restore, Err("nothing was restored"));
     assert_eq!(cluster.values("k/").await, ["old", "new"]);
-    expect(cluster.run(format!("{restore} --at now")), Ok("1 reverted"));
+    cluster.check(format!("{restore} --at now"), Ok("1 reverted"));
 }
 
 #[tokio::test]
@@ -77,7 +77,7 @@ async fn an_object_whose_termination_began_before_a_compaction_needs_a_backup() 
     let result = cluster.run(undo);
     expect(result.clone(), Ok("1 recreated, 0 reverted, 0 deleted, 1 left deleted"));
     expect(result, Ok(&format!("its last value has been compacted: {slow}")));
-    expect(cluster.run(format!("{undo} --from backups")), Ok("1 recreated"));
+    cluster.check(format!("{undo} --from backups"), Ok("1 recreated"));
     assert_eq!(cluster.values(slow).await, [built_in(slow, b"")]);
 }
 

@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use super::{Cluster, built_in, field, object, terminating};
-use crate::backups::expect;
 
 /// An object in protobuf with the UID `u`, and further top-level fields.
 fn typed(version: &str, kind: &str, fields: &[u8]) -> Vec<u8> {
@@ -87,12 +86,12 @@ async fn changes_that_kubernetes_never_makes_need_a_flag() {
         assert!(line_of(&text, key).contains(reason), "{key}: {text}");
         assert_eq!(cluster.values(key).await, [&(if reason.is_empty() { old } else { new })[..]], "{key}");
     }
-    expect(
-        cluster.run(format!("restore --exact-key {} --at {point}", cases[0].0)),
+    cluster.check(
+        format!("restore --exact-key {} --at {point}", cases[0].0),
         Ok("1 Kubernetes objects skipped"),
     );
-    expect(
-        cluster.run(format!("restore --prefix / --at {point} --overwrite-objects --controllers-stopped")),
+    cluster.check(
+        format!("restore --prefix / --at {point} --overwrite-objects --controllers-stopped"),
         Ok("16 reverted"),
     );
     for (key, old, ..) in &cases {
@@ -172,19 +171,19 @@ async fn an_encryption_key_that_no_live_object_uses_is_rejected() {
         let mut restore =
             format!("restore --prefix /registry/secrets/shop/ --at {point} --controllers-stopped");
         if let Some(objection) = objection {
-            expect(cluster.run(format!("{restore} --dry-run")), Ok(objection));
-            expect(cluster.run(&restore), Err(objection));
+            cluster.check(format!("{restore} --dry-run"), Ok(objection));
+            cluster.check(&restore, Err(objection));
             assert!(cluster.values("/registry/secrets/shop/").await.is_empty());
             restore += " --allow-unused-encryption-keys";
         }
-        expect(cluster.run(restore), Ok("1 recreated"));
+        cluster.check(restore, Ok("1 recreated"));
     }
 
     // With no live Secret at all, only the cluster's own history is recent enough.
     let point = cluster.put("/registry/secrets/shop/s", aes("spring")).await;
-    expect(cluster.run("backup --to backups"), Ok(""));
+    cluster.check("backup --to backups", Ok(""));
     cluster.delete("/registry/secrets/").await;
     let restore = format!("restore --prefix /registry/secrets/shop/ --at {point} --controllers-stopped");
-    expect(cluster.run(format!("{restore} --from backups")), Err("aescbc:v1:spring"));
-    expect(cluster.run(restore), Ok("aescbc:v1:spring"));
+    cluster.check(format!("{restore} --from backups"), Err("aescbc:v1:spring"));
+    cluster.check(restore, Ok("aescbc:v1:spring"));
 }
