@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine::disk::{Disk as _, MemoryDisk};
+use engine::disk::Disk as _;
 use tokio::time::{sleep, timeout};
 
 use crate::harness::cluster::Cluster;
@@ -62,11 +62,6 @@ fn is_purged_past(cluster: &Cluster, had: [(u64, u64); 3]) -> [bool; 3] {
     [0, 1, 2].map(|group| bounds(cluster, 1)[group].0 > had[group].1)
 }
 
-fn disk_bytes(disk: &MemoryDisk) -> u64 {
-    let len = |name: String| disk.open(&name).and_then(|file| file.len()).expect("it is listed");
-    disk.list().expect("listed").into_iter().map(len).sum()
-}
-
 /// Lets member 3 start on its new store; it must then have what member 1 has, and form a quorum with it in
 /// every group.
 async fn comes_back(cluster: &mut Cluster) {
@@ -97,7 +92,7 @@ async fn the_others_disks_stay_flat_while_a_member_is_absent_and_it_comes_back()
             let held = cluster.store(id).status().log_held_bytes;
             assert!(held <= KEPT_BYTES * 3 / 2, "member {id} holds {held} bytes in round {round}");
             let half = &mut most_bytes[round / 12];
-            *half = disk_bytes(&cluster.disks[id as usize - 1]).max(*half);
+            *half = cluster.disk(id).used_bytes().expect("listed").max(*half);
         }
     }
     assert!(most_bytes[1] <= most_bytes[0] + KEPT_BYTES, "after 1.9 MB more: {most_bytes:?}");
@@ -184,7 +179,7 @@ async fn a_committed_entry_survives_a_new_store_and_the_loss_of_its_other_copy()
 #[tokio::test(start_paused = true)]
 async fn a_member_waits_for_a_corrupt_entry_that_it_has_acknowledged() {
     let mut cluster = behind_at_home_and_ahead_in_group_1().await;
-    assert_eq!(crate::repair::rot(&cluster, 3, b"b-last", ".seg").len(), 1);
+    assert_eq!(crate::repair::rot(&cluster, 3, b"b-last", ".seg"), 1);
     cluster.open(1).await;
     assert!(timeout(Duration::from_secs(5), cluster.copy_to(3)).await.is_err(), "member 1 lacks an entry");
     cluster.open(2).await;

@@ -10,11 +10,6 @@ use crate::harness::{division, put, range};
 
 const ELECTION: Duration = Duration::from_secs(1);
 
-fn cut_link(cluster: &Cluster, a: u64, b: u64, is_cut: bool) {
-    cluster.network.hold(a, b, is_cut);
-    cluster.network.hold(b, a, is_cut);
-}
-
 /// The other four of five members.
 fn followers(leader: u64) -> [u64; 4] {
     [0, 1, 2, 3].map(|n| (leader + n) % 5 + 1)
@@ -29,9 +24,7 @@ async fn a_majority_replaces_a_leader_that_reaches_only_one_of_them() {
         cluster.server(leader).put(key, "before").await;
         let [down, near, a, b] = followers(leader);
         cluster.kill(down).await;
-        for far in [a, b] {
-            cut_link(&cluster, leader, far, true);
-        }
+        cluster.network.separate(leader, &[a, b], true);
         // Reads cause heartbeats too.
         let store = cluster.store(leader).clone();
         let reads = tokio::spawn(async move {
@@ -54,9 +47,7 @@ async fn a_leader_of_five_stays_with_a_bare_late_or_slow_quorum() {
     let cluster = Cluster::start(5).await;
     let leader = cluster.leader().await;
     let ([a, b, c, _], term) = (followers(leader), cluster.store(leader).raft_term());
-    for far in [a, b] {
-        cut_link(&cluster, leader, far, true);
-    }
+    cluster.network.separate(leader, &[a, b], true);
     sleep(5 * ELECTION).await;
     cluster.network.hold(c, leader, true);
     sleep(ELECTION * 6 / 10).await;
@@ -87,7 +78,7 @@ async fn a_leader_returns_after_a_failed_transfer_if_no_other_member_can_win() {
         let leader = cluster.leader().await;
         let ([target, a, b, c], term) = (followers(leader), cluster.store(leader).raft_term());
         for (from, to) in [(a, b), (b, c), (c, a)] {
-            cut_link(&cluster, from, to, true);
+            cluster.network.separate(from, &[to], true);
         }
         cluster.network.cut(target, true);
         let store = cluster.store(leader).clone();

@@ -7,7 +7,8 @@ use raft::Error;
 use raft::request::{Alarm, AlarmKind, LeaseGrant, Put, Range};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, events, next, put, range, wait_while, watch};
+use crate::harness::division::told;
+use crate::harness::{bytes, next, poll, put, range, wait_while, watch, watching};
 
 #[tokio::test(start_paused = true)]
 async fn what_is_written_at_one_member_is_read_at_all() {
@@ -76,16 +77,9 @@ async fn a_new_leader_says_at_once_that_it_leads() {
 async fn a_watch_at_a_follower_sees_every_change_once() {
     let cluster = Cluster::start(3).await;
     let [leader, follower, _] = cluster.roles().await;
-    let mut stream = cluster.store(follower).watch_stream();
-    stream.create(watch("k", "", 0));
-    next(&mut stream).await;
-    let mut seen = Vec::new();
-    for n in 0..20 {
-        cluster.server(leader).put("k", &n.to_string()).await;
-    }
-    while seen.len() < 20 {
-        seen.extend(events(&next(&mut stream).await));
-    }
+    let mut stream = watching(cluster.store(follower), watch("k", "", 0)).await;
+    cluster.server(leader).count_up("k", 20).await;
+    let seen = told(&mut stream, 20).await;
     let first = cluster.store(leader).revision() - 19;
     let want: Vec<String> = (0..20).map(|n| format!("put k={n}@{}", first + n)).collect();
     assert_eq!(seen, want);
@@ -297,13 +291,7 @@ async fn a_wiped_member_is_no_majority_with_one_that_was_away() {
 
 /// Waits until member `id` sees `want` active alarms.
 async fn until_alarms(cluster: &Cluster, id: u64, want: usize) {
-    for _ in 0..1_000 {
-        if cluster.store(id).alarms().len() == want {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("not {want}: {:?}", cluster.store(id).alarms());
+    poll(10, 10, async || cluster.store(id).alarms(), |alarms| alarms.len() == want).await;
 }
 
 #[tokio::test(start_paused = true)]

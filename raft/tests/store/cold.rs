@@ -7,14 +7,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::disk::Disk as _;
 use raft::request::{Put, Range, SortOrder};
 use raft::{Budget, DiskReader, Error, StoreConfig, WatchCreate};
 use rand::rngs::SmallRng;
 use rand::{RngCore as _, SeedableRng as _};
 
 use crate::harness::cold_disk::ColdDisk;
-use crate::harness::{Server, config, next, range, silent, small, watch};
+use crate::harness::{Server, config, files_with, next, range, silent, small, watch, watching};
 use crate::read::{open, read};
 
 const KEYS: u64 = 600;
@@ -60,6 +59,12 @@ impl Cold {
         self.disk.reads.swap(0, Ordering::Relaxed)
     }
 
+    /// Serves a range in chunks, and returns its values.
+    async fn list(&self, range: Range) -> (Vec<Bytes>, u64, u64) {
+        let request = async { read(open(&self.server, range).await, 20_000).await.0.kvs };
+        self.serve(async { request.await.into_iter().map(|pair| pair.value).collect() }).await
+    }
+
     /// Runs a request and the reader's jobs. Returns its output, the jobs' reads, and its own blocking reads.
     async fn serve<T>(&self, request: impl Future<Output = T>) -> (T, u64, u64) {
         self.take_reads();
@@ -83,9 +88,8 @@ impl Cold {
 async fn a_list_never_blocks_and_reads_ahead_as_far_as_its_budget_allows() {
     for (budget_bytes, want_reads) in [(256 << 20, 3..KEYS / 20), (1 << 20, KEYS / 10..KEYS)] {
         let cold = Cold::new(budget_bytes).await;
-        let ((list, _), reads, _) =
-            cold.serve(async { read(open(&cold.server, all()).await, 20_000).await }).await;
-        assert!(list.kvs.into_iter().map(|pair| pair.value).eq((0..KEYS).map(value)));
+        let (values, reads, _) = cold.list(all()).await;
+        assert!(values.into_iter().eq((0..KEYS).map(value)));
         assert!(want_reads.contains(&reads), "{reads} reads with a budget of {budget_bytes}");
         for request in [
             all(),
@@ -111,11 +115,10 @@ async fn a_list_never_blocks_and_reads_ahead_as_far_as_its_budget_allows() {
 #[tokio::test(start_paused = true)]
 async fn a_list_of_a_small_prefix_reads_little_more_than_its_size() {
     let cold = Cold::new(256 << 20).await;
-    let prefix = range("k10", "k11");
     let before = cold.disk.read_bytes.load(Ordering::Relaxed);
-    let ((list, _), ..) = cold.serve(async { read(open(&cold.server, prefix).await, 20_000).await }).await;
-    let size: usize = list.kvs.iter().map(|pair| pair.value.len()).sum();
-    assert!(list.kvs.into_iter().map(|pair| pair.value).eq((100..110).map(value)));
+    let (values, ..) = cold.list(range("k10", "k11")).await;
+    let size: usize = values.iter().map(Bytes::len).sum();
+    assert!(values.into_iter().eq((100..110).map(value)));
     let read_bytes = cold.disk.read_bytes.load(Ordering::Relaxed) - before;
     assert!(read_bytes <= 16 * size as u64, "{read_bytes} bytes read for {size}");
 }
@@ -124,9 +127,8 @@ async fn a_list_of_a_small_prefix_reads_little_more_than_its_size() {
 async fn the_last_page_of_a_large_list_reads_as_its_first_does() {
     let cold = Cold::new(256 << 20).await;
     let read_bytes = async |key, range_end| {
-        let page = range(key, range_end);
         let before = cold.disk.read_bytes.load(Ordering::Relaxed);
-        cold.serve(async { read(open(&cold.server, page).await, 20_000).await }).await;
+        cold.list(range(key, range_end)).await;
         cold.disk.read_bytes.load(Ordering::Relaxed) - before
     };
     let (last_page, small_range) = (read_bytes("k595", "l").await, read_bytes("k585", "k590").await);
@@ -155,13 +157,8 @@ async fn a_list_has_several_reads_in_flight_and_cancels_them() {
 #[tokio::test(start_paused = true)]
 async fn a_list_reports_a_corrupt_value() {
     let (cold, wanted) = (Cold::new(256 << 20).await, value(247));
-    for name in cold.disk.list().expect("names") {
-        let file = cold.disk.open(&name).expect("a file");
-        let mut content = vec![0; file.len().expect("a length") as usize];
-        file.read_at(0, &mut content).expect("read");
-        if let Some(offset) = content.windows(16).position(|window| *window == wanted[..16]) {
-            cold.disk.memory.flip_bit(&name, offset as u64, 0);
-        }
+    for (name, offset) in files_with(&cold.disk.memory, &wanted[..16]) {
+        cold.disk.memory.flip_bit(&name, offset, 0);
     }
     let (piece, ..) = cold.serve(async { open(&cold.server, all()).await.next(usize::MAX).await }).await;
     assert!(matches!(piece, Err(Error::Storage(text)) if text.contains("corrupt")));
@@ -172,9 +169,9 @@ async fn a_list_reports_a_corrupt_value() {
 async fn a_watch_waits_for_history_and_previous_values_without_blocking() {
     let cold = Cold::new(256 << 20).await;
     for (key, start_revision) in [(247, 2), (494, 0)] {
-        let (mut stream, name) = (cold.server.store.watch_stream(), format!("k{key}"));
-        stream.create(WatchCreate { prev_kv: true, ..watch(&name, "", start_revision) });
-        assert!(next(&mut stream).await.created);
+        let name = format!("k{key}");
+        let create = WatchCreate { prev_kv: true, ..watch(&name, "", start_revision) };
+        let mut stream = watching(&cold.server.store, create).await;
         if start_revision == 0 {
             cold.serve(cold.server.put(&name, "new")).await;
         }
@@ -191,9 +188,8 @@ async fn a_mostly_cached_list_reads_extents_only_for_its_misses() {
     let (cold, mut reads) = (Cold::new(1 << 20).await, Vec::new());
     for hits_per_miss in [0, 100] {
         cold.disk.hits_per_miss.store(hits_per_miss, Ordering::Relaxed);
-        let ((list, _), of_jobs, blocking) =
-            cold.serve(async { read(open(&cold.server, all()).await, 20_000).await }).await;
-        assert!(list.kvs.into_iter().map(|pair| pair.value).eq((0..KEYS).map(value)));
+        let (values, of_jobs, blocking) = cold.list(all()).await;
+        assert!(values.into_iter().eq((0..KEYS).map(value)));
         assert!(of_jobs > 0 && blocking == 0, "{of_jobs} and {blocking} reads");
         reads.push(of_jobs);
     }
@@ -203,9 +199,7 @@ async fn a_mostly_cached_list_reads_extents_only_for_its_misses() {
 #[tokio::test(start_paused = true)]
 async fn one_prefetch_of_previous_values_serves_many_responses() {
     let cold = Cold::new(256 << 20).await;
-    let (mut stream, Range { key, range_end, .. }) = (cold.server.store.watch_stream(), all());
-    stream.create(WatchCreate { key, range_end, prev_kv: true, ..WatchCreate::default() });
-    assert!(next(&mut stream).await.created);
+    let mut stream = watching(&cold.server.store, WatchCreate { prev_kv: true, ..watch("k", "l", 0) }).await;
     for key in 0..KEYS {
         cold.serve(cold.server.put(&format!("k{key:03}"), "new")).await;
     }

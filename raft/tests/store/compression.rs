@@ -5,15 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::check::Damage;
-use engine::disk::{Disk, MemoryDisk};
+use engine::disk::{Disk as _, MemoryDisk};
 use engine::{CompressionOptions, Space};
-use raft::auth::{Access, AuthChange, Permission};
+use raft::auth::{Access, AuthChange};
 use raft::request::Range;
 use raft::{Archive, Division, FormatVersion, Identity, Store};
 
+use crate::harness::auth::{add_user, as_user};
 use crate::harness::cluster::Cluster;
 use crate::harness::division::{spread, three, watch_all};
-use crate::harness::{Server, bytes, config, delete, next, put, small};
+use crate::harness::{Server, bytes, config, delete, files_with, next, put, range, restored, small};
 use crate::sets::{grow, move_range, unstarted, until};
 
 pub(crate) fn options() -> CompressionOptions {
@@ -58,12 +59,8 @@ pub(crate) async fn write(server: &Server, prefix: &str) {
 }
 
 async fn assert_readable(store: &Store, prefix: &str) {
-    let range = Range {
-        key: bytes(&format!("{prefix}/")),
-        range_end: bytes(&format!("{prefix}0")),
-        ..Range::default()
-    };
-    let found = store.range(range).await.expect("it is readable").answer.kvs;
+    let keys = range(&format!("{prefix}/"), &format!("{prefix}0"));
+    let found = store.range(keys).await.expect("it is readable").answer.kvs;
     assert!(
         found.iter().map(|pair| pair.value.to_vec()).eq((0..100).map(|number| value(number).into_bytes()))
     );
@@ -79,22 +76,8 @@ async fn assert_watched(stream: &mut raft::WatchStream, numbers: std::ops::Range
 
 fn dictionary_file(disk: &MemoryDisk, store: &Store) -> String {
     let encoded = store.engine().dictionaries()[0].encoded().clone();
-    let has = |name: &String| {
-        disk.file_bytes(name).expect("it is listed").windows(encoded.len()).any(|part| *part == encoded)
-    };
-    disk.list()
-        .expect("names")
-        .into_iter()
-        .filter(|name| name.ends_with(".run"))
-        .find(has)
-        .expect("it is saved")
-}
-
-fn restore_to_disk(archive: &Archive, revision: i64) -> MemoryDisk {
-    let disk = MemoryDisk::new();
-    let target = (Arc::new(disk.clone()) as Arc<dyn Disk>, small(), config().identity);
-    archive.restore(revision, Default::default(), target, &mut || ()).expect("it is restored");
-    disk
+    let mut names = files_with(disk, encoded).into_iter().map(|(name, _)| name);
+    names.find(|name| name.ends_with(".run")).expect("it is saved")
 }
 
 #[tokio::test(start_paused = true)]
@@ -195,11 +178,8 @@ async fn corrupt_values_and_dictionaries_are_repaired() {
     let engine = store.engine();
     let meta = engine.get(Space::Kv, b"b/odd", engine.revision()).unwrap().unwrap();
     let frame = engine.stored_value(&meta.value.unwrap()).unwrap();
-    for name in disk.list().unwrap() {
-        if let Some(at) = disk.file_bytes(&name).unwrap().windows(frame.len()).position(|part| *part == frame)
-        {
-            disk.flip_bit(&name, at as u64 + 20, 1);
-        }
+    for (name, at) in files_with(&disk, frame) {
+        disk.flip_bit(&name, at + 20, 1);
     }
     let range = || Range { key: bytes("b/odd"), serializable: true, ..Range::default() };
     assert!(store.range(range()).await.unwrap_err().to_string().contains("corrupt data in"));
@@ -255,7 +235,7 @@ async fn a_restore_compresses_alike_on_every_founder() {
     let restore = |options: CompressionOptions| {
         let archive =
             Archive::open(Arc::new(cluster.disks[0].crash(1)), small()).unwrap().compressing(options);
-        let disk = restore_to_disk(&archive, revision);
+        let disk = restored(&archive, revision);
         (Identity::load(&disk).unwrap().unwrap(), disk)
     };
     let ((first, disk), (second, _), (plain, _)) =
@@ -273,16 +253,8 @@ async fn a_restore_compresses_alike_on_every_founder() {
 /// User `tenant` has the keys `PREFIX/t...`, and `owner` all of `PREFIX/`.
 async fn enable_auth(store: &Store, prefix: &str) {
     for (name, key, end) in [("root", "/", "0"), ("owner", "/", "0"), ("tenant", "/t", "/u")] {
-        let (key, range_end) = (bytes(&format!("{prefix}{key}")), bytes(&format!("{prefix}{end}")));
-        let permission = Permission { access: Access::ReadWrite, key, range_end };
-        for change in [
-            AuthChange::AddUser { name: name.into(), password: None },
-            AuthChange::AddRole { name: name.into() },
-            AuthChange::GrantPermission { role: name.into(), permission },
-            AuthChange::GrantRole { user: name.into(), role: name.into() },
-        ] {
-            store.auth_change(change).await.expect("it applies");
-        }
+        let (key, end) = (format!("{prefix}{key}"), format!("{prefix}{end}"));
+        add_user(store, name, &[(Access::ReadWrite, &key, &end)]).await;
     }
     store.auth_change(AuthChange::Enable).await.expect("there is a root");
 }
@@ -293,15 +265,14 @@ async fn only_a_user_that_may_read_a_whole_prefix_uses_or_trains_its_dictionary(
         let cluster = compressing(Cluster::divided(1, &division)).await;
         let store = cluster.store(1);
         enable_auth(store, "b").await;
-        let user = |name: &str| store.asked_by(store.certified(name.to_owned()));
         for number in 0..40 {
-            user("tenant").put(put("b/t", &value(number))).await.unwrap();
+            as_user(store, "tenant").put(put("b/t", &value(number))).await.unwrap();
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         assert_eq!(dictionaries(store), [0; 0], "the tenant's values train none");
         write(cluster.server(1), "b").await;
         for (name, want) in [("root", 1), ("owner", 1), ("tenant", 0)] {
-            user(name).put(put("b/t", &value(7))).await.unwrap();
+            as_user(store, name).put(put("b/t", &value(7))).await.unwrap();
             assert_eq!(dictionary_of(store, "b/t"), Some(want), "{name}");
         }
 
@@ -309,14 +280,14 @@ async fn only_a_user_that_may_read_a_whole_prefix_uses_or_trains_its_dictionary(
         store.flush().await.unwrap();
         let archive =
             Archive::open(Arc::new(cluster.disks[0].crash(0)), small()).unwrap().compressing(options());
-        let disk = restore_to_disk(&archive, archive.revision());
-        let restored = Server::open_with(
+        let disk = restored(&archive, archive.revision());
+        let server = Server::open_with(
             &disk,
             small(),
             raft::StoreConfig { identity: Identity::load(&disk).unwrap().unwrap(), ..config() },
         )
         .await;
-        assert_eq!(["b/099", "b/t"].map(|key| dictionary_of(&restored.store, key)), [Some(1), Some(0)]);
+        assert_eq!(["b/099", "b/t"].map(|key| dictionary_of(&server.store, key)), [Some(1), Some(0)]);
     }
 }
 

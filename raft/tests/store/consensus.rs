@@ -31,9 +31,7 @@ async fn a_new_leaders_first_commit_takes_no_longer_with_a_long_log() {
         // No flush, and so no purge.
         cluster.options = engine::Options::default();
         let cluster = cluster.started().await;
-        for _ in 0..puts {
-            cluster.server(1).put("k", "v").await;
-        }
+        cluster.server(1).fill(vec!["k"; puts], "v").await;
         (1..=3).for_each(|id| cluster.network.delay(id, ONE_WAY));
         sleep(ELECTION).await;
         pauses.push(transfer_pause(&cluster).await);

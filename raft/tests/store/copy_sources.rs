@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use engine::disk::Disk as _;
 use raft::Division;
-use raft::request::TxnOp;
 use sorted::moved_entries;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::cluster::{Cluster, slot};
 use crate::harness::division::{spread, three};
 use crate::harness::logs::{lines_of, warnings_of};
-use crate::harness::{put, txn, wait_while};
+use crate::harness::{files_with, puts, wait_while};
 use crate::sets::until;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -136,8 +135,8 @@ async fn resume_copy(keys: u64) -> (usize, u64, Duration) {
     cluster.joined(LEADER).await;
     let (value, numbers) = ("v".repeat(300), Vec::from_iter(0..keys));
     for chunk in numbers.chunks(100) {
-        let puts = chunk.iter().map(|n| TxnOp::Put(put(&format!("k{n:08}"), &value))).collect();
-        cluster.store(LEADER).txn(txn(vec![], puts, vec![])).await.expect("written");
+        let keys = chunk.iter().map(|n| format!("k{n:08}"));
+        cluster.store(LEADER).txn(puts(keys, &value)).await.expect("written");
     }
     compact(&cluster).await;
     sleep(2 * SECOND).await;
@@ -278,9 +277,7 @@ async fn silence_during_the_catch_up_costs_no_second_copy() {
         let mut cluster = behind(&division, 150, true).await;
         cluster.copy_to(COPIER).await;
         let write = async |cluster: &Cluster, bytes: usize| {
-            for key in ["a", "b", "c"] {
-                cluster.server(LEADER).put(key, &"v".repeat(bytes / 3)).await;
-            }
+            cluster.server(LEADER).fill(["a", "b", "c"], &"v".repeat(bytes / 3)).await;
             compact(cluster).await;
         };
         // Four times the limit, which takes the member longer than its hold would last without progress.
@@ -290,16 +287,14 @@ async fn silence_during_the_catch_up_costs_no_second_copy() {
         cluster.network.throttle(COPIER, Some(100_000));
         cluster.open(COPIER).await;
         for second in 0..75 {
-            for id in [LEADER, FOLLOWER] {
-                cluster.network.hold(id, COPIER, second % 25 > 21);
-            }
+            cluster.network.hold_all(&[LEADER, FOLLOWER], &[COPIER], second % 25 > 21);
             write(&cluster, 3_000).await;
             assert!(
                 timeout(SECOND, cluster.store(COPIER).failed()).await.is_err(),
                 "after {second} s; {division:?}"
             );
         }
-        [LEADER, FOLLOWER].into_iter().for_each(|id| cluster.network.hold(id, COPIER, false));
+        cluster.network.hold_all(&[LEADER, FOLLOWER], &[COPIER], false);
         cluster.network.throttle(COPIER, None);
         let is_released = async || {
             write(&cluster, 3_000).await;
@@ -328,11 +323,7 @@ async fn a_new_member_gets_no_value_that_was_compacted_before_the_newest_revisio
         let new = cluster.add(true).await.expect("added");
         cluster.join_and_serve(new).await;
 
-        let disk = &cluster.disks[slot(new)];
-        for name in disk.list().expect("names") {
-            let bytes = disk.file_bytes(&name).expect("it is listed");
-            assert!(!String::from_utf8_lossy(&bytes).contains(SECRET), "{name}, {division:?}");
-        }
+        assert_eq!(files_with(cluster.disk(new), SECRET), [], "{division:?}");
         for _restart in 0..2 {
             let mut watch = crate::harness::division::watch_all(cluster.server(new), revision);
             assert!(crate::harness::next(&mut watch).await.created);

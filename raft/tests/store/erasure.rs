@@ -2,21 +2,19 @@
 
 use std::time::Duration;
 
-use engine::disk::Disk as _;
 use raft::Division;
 
 use crate::compression::{compressing, value, write};
 use crate::harness::cluster::Cluster;
 use crate::harness::division::{spread, three};
+use crate::harness::files_with;
 use crate::harness::logs::warnings_of;
 
 const PASSWORD: &str = "password=hunter2";
 
 /// Whether a file of the member contains `text`.
 fn holds(cluster: &Cluster, id: u64, text: &str) -> bool {
-    let disk = &cluster.disks[id as usize - 1];
-    let content = |name: String| disk.file_bytes(&name).expect("it is listed");
-    disk.list().expect("names").into_iter().any(|name| String::from_utf8_lossy(&content(name)).contains(text))
+    !files_with(cluster.disk(id), text).is_empty()
 }
 
 /// Defragments a member, and returns its warnings about values that may remain.
@@ -87,13 +85,9 @@ async fn a_defragmentation_frees_what_the_status_calls_reclaimable() {
         }
         let server = cluster.server(1);
         for later_writes in [1, 0] {
-            for _ in 0..20 {
-                server.put("c", &"x".repeat(5000)).await;
-            }
+            server.fill(["c"; 20], &"x".repeat(5000)).await;
             server.store.compact(server.put("b", "").await).await.unwrap();
-            for _ in 0..later_writes {
-                server.put("later", "").await;
-            }
+            server.fill(vec!["later"; later_writes], "").await;
             let before = server.store.status();
             server.store.defragment().await.unwrap();
             let after = server.store.status();

@@ -8,7 +8,7 @@ use raft::{Error, Store};
 use tokio::time::{Instant, sleep};
 
 use crate::harness::division::{settled, to};
-use crate::harness::{bytes, put};
+use crate::harness::{bytes, poll, put};
 
 async fn attach(store: &Store, key: &str, lease: i64) -> raft::Result<i64> {
     store.put(Put { lease, ..put(key, "x") }).await.map(|put| put.revision)
@@ -24,9 +24,7 @@ async fn only_the_first_put_with_a_lease_goes_through_the_home_leader() {
     let cluster = settled().await;
     let (store, lease) = (cluster.store(3), cluster.server(1).grant(7, 60).await);
     let through_home = || cluster.store(1).metrics().across_decided;
-    for key in ["b1", "b2", "b3", "b1"] {
-        attach(store, key, lease).await.expect("attached");
-    }
+    cluster.server(3).attach(["b1", "b2", "b3", "b1"], "x", lease).await;
     cluster.server(3).put("b2", "detached").await;
     cluster.server(3).delete("b3").await;
     assert_eq!(through_home(), 1);
@@ -48,9 +46,7 @@ async fn only_the_first_put_with_a_lease_goes_through_the_home_leader() {
 async fn a_revocation_ends_while_groups_keep_attaching_keys_and_leaves_none() {
     let cluster = settled().await;
     let lease = cluster.server(1).grant(7, 60).await;
-    for key in ["b", "c"] {
-        attach(cluster.store(1), key, lease).await.expect("opened");
-    }
+    cluster.server(1).attach(["b", "c"], "x", lease).await;
     // The groups attach keys that the home leader does not know of when the revocation starts.
     (2..=3).for_each(|id| cluster.network.hold(id, 1, true));
     let writer = async |(id, prefix): (u64, &str)| {
@@ -83,9 +79,7 @@ async fn a_revocation_ends_while_groups_keep_attaching_keys_and_leaves_none() {
 async fn a_lease_takes_keys_that_moved_to_a_group_for_which_it_is_not_open() {
     let cluster = settled().await;
     let (store, lease) = (cluster.store(1), cluster.server(1).grant(7, 60).await);
-    for key in ["b1", "b2"] {
-        attach(store, key, lease).await.expect("attached");
-    }
+    cluster.server(1).attach(["b1", "b2"], "x", lease).await;
     store.range_change(to("b", 2)).await.expect("moved");
     store.lease_revoke(lease).await.expect("revoked");
     assert_eq!(count(store, "b", "c").await, 0);
@@ -110,9 +104,6 @@ async fn leases_expire_while_revocations_wait_for_a_group_without_a_leader() {
     sleep(Duration::from_millis(400)).await;
     assert_eq!(count(store, "a", "c").await, 0, "these need no lock from the group of `c`");
     assert_eq!(count(store, "c", "d").await, 70);
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while count(store, "c", "d").await > 0 {
-        assert!(Instant::now() < deadline, "the others expire once their group has a leader");
-        sleep(Duration::from_millis(50)).await;
-    }
+    // The others expire once their group has a leader.
+    poll(10, 50, async || count(store, "c", "d").await, |left| *left == 0).await;
 }

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use engine::disk::MemoryDisk;
-use raft::auth::{AuthChange, Permission};
+use raft::auth::{Access, AuthChange};
 use raft::request::{CompareResult, CompareTarget, Put, Range, RangeChange, TxnOp, TxnOpAnswer};
 use raft::{Division, Error, MemberRules};
 use tokio::time::Instant;
 
+use crate::harness::auth::{add_user, as_user, enable_auth};
 use crate::harness::cluster::Cluster;
 use crate::harness::division::{open_divided, owners, settled, started, to, told, watch_all};
-use crate::harness::{Server, bytes, compare, config, delete, events, put, range, small, txn};
+use crate::harness::{Server, bytes, compare, config, delete, events, put, puts, range, small, txn};
 
 #[tokio::test(start_paused = true)]
 async fn writes_of_all_groups_take_one_dense_row_of_revisions() {
@@ -149,8 +150,7 @@ async fn members_of_a_cluster_agree_on_the_order_of_all_groups() {
                 for key in ["a", "b", "c"] {
                     server.put(&format!("{key}{id}"), &round.to_string()).await;
                 }
-                let both = vec![TxnOp::Put(put("b", "both")), TxnOp::Put(put("c", "both"))];
-                server.store.txn(txn(Vec::new(), both, Vec::new())).await.expect("it runs");
+                server.store.txn(puts(["b", "c"], "both")).await.expect("it runs");
             }
         }
     });
@@ -270,27 +270,15 @@ async fn keys_move_under_load_and_no_write_is_lost() {
 #[tokio::test(start_paused = true)]
 async fn a_permission_that_was_taken_back_lets_nobody_write_in_any_group() {
     let server = open_divided(&MemoryDisk::new()).await;
-    let (name, role) = (|name: &str| name.to_owned(), "r".to_owned());
-    let password = |text: &str| Some(bytes(text));
-    let all = Permission { access: raft::auth::Access::ReadWrite, key: bytes("a"), range_end: bytes("z") };
-    for change in [
-        AuthChange::AddUser { name: name("root"), password: password("1") },
-        AuthChange::GrantRole { user: name("root"), role: name("root") },
-        AuthChange::AddUser { name: name("bob"), password: password("2") },
-        AuthChange::AddRole { name: role.clone() },
-        AuthChange::GrantPermission { role: role.clone(), permission: all },
-        AuthChange::GrantRole { user: name("bob"), role: role.clone() },
-        AuthChange::Enable,
-    ] {
-        server.store.auth_change(change.clone()).await.unwrap_or_else(|error| panic!("{change:?}: {error}"));
-    }
-    let bob = server.store.asked_by(server.store.certified(name("bob")));
+    add_user(&server.store, "bob", &[(Access::ReadWrite, "a", "z")]).await;
+    enable_auth(&server.store).await;
+    let bob = as_user(&server.store, "bob");
     for key in ["a", "b", "c"] {
         bob.put(put(key, "x")).await.expect("permitted");
     }
-    let back = AuthChange::RevokePermission { role, key: bytes("a"), range_end: bytes("z") };
+    let back = AuthChange::RevokePermission { role: "bob".into(), key: bytes("a"), range_end: bytes("z") };
     server.store.auth_change(back).await.expect("taken back");
-    let bob = server.store.asked_by(server.store.certified(name("bob")));
+    let bob = as_user(&server.store, "bob");
     for key in ["a", "b", "c"] {
         assert_eq!(bob.put(put(key, "y")).await, Err(Error::PermissionDenied), "{key}");
     }
@@ -396,7 +384,6 @@ async fn each_member_leads_one_of_three_groups_wherever_the_home_leader_is() {
     for (from, want) in [(1, [2, 1, 3]), (2, [3, 2, 1])] {
         cluster.store(from).move_leader(want[0]).await.expect("it moves");
         tokio::time::sleep(Duration::from_secs(3)).await;
-        let groups = cluster.store(1).groups().expect("they are known");
-        assert_eq!(Vec::from_iter(groups.iter().map(|group| group.leader)), want);
+        assert_eq!(cluster.leaders(1), want);
     }
 }

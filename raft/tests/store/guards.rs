@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::division::{spread, three};
-use crate::harness::{compare, delete, put, txn, wait_while};
+use crate::harness::{compare, delete, put, puts, txn, wait_while};
 use crate::sets::unstarted;
 
 /// Groups and sets in which `b` and the keys with the returned prefix have different owners, neither of them
@@ -38,6 +38,13 @@ fn guarded(key: &str, version: i64) -> Txn {
     txn(vec![guard], vec![TxnOp::Put(put(key, ""))], vec![])
 }
 
+/// The number of failed requests. There must be some, and all must have been shed.
+fn count_shed<T>(responses: Vec<raft::Result<T>>) -> i64 {
+    let errors = Vec::from_iter(responses.into_iter().filter_map(Result::err));
+    assert!(!errors.is_empty() && errors.iter().all(|error| *error == Error::TooManyRequests), "{errors:?}");
+    errors.len() as i64
+}
+
 #[tokio::test(start_paused = true)]
 async fn readers_of_a_guard_share_log_entries() {
     for (cluster, prefix) in clusters().await {
@@ -57,9 +64,7 @@ async fn readers_do_not_starve_a_writer_of_their_guard() {
     const READERS: u64 = 32;
     for (cluster, prefix) in clusters().await {
         let store = cluster.store(1);
-        let within = vec![TxnOp::Put(put("b", ""))];
-        let across = vec![TxnOp::Put(put("b", "")), TxnOp::Put(put(prefix, ""))];
-        for (version, ops) in [(1, within), (2, across)] {
+        for (version, writer) in [(1, puts(["b"], "")), (2, puts(["b", prefix], ""))] {
             let commits = Cell::new(0);
             let read = async |reader| {
                 // The readers are staggered, so that some reader always holds a lock.
@@ -77,8 +82,7 @@ async fn readers_do_not_starve_a_writer_of_their_guard() {
             let write = async {
                 wait_while(Duration::from_millis(1), || commits.get() < 4 * READERS).await;
                 let before = commits.get();
-                let revision =
-                    store.txn(txn(vec![], ops, vec![])).await.expect("the writer is served").revision;
+                let revision = store.txn(writer).await.expect("the writer is served").revision;
                 (revision, commits.get() - before)
             };
             let (lasts, (revision, overtaken)) = join(join_all((0..READERS).map(read)), write).await;
@@ -98,13 +102,9 @@ async fn a_queue_of_writers_rejects_without_effect() {
         let request = exclusive(prefix);
         let responses = join_all((0..200).map(|_| cluster.store(1).txn(request.clone())));
         let responses = timeout(Duration::from_secs(7), responses).await.expect("within the request timeout");
-        let errors = Vec::from_iter(responses.into_iter().filter_map(Result::err));
-        assert!(
-            !errors.is_empty() && errors.iter().all(|error| *error == Error::TooManyRequests),
-            "{errors:?}"
-        );
+        let shed = count_shed(responses);
         let written = cluster.server(1).get(prefix, 0).await.expect("some succeed").version;
-        assert_eq!(written, 200 - errors.len() as i64);
+        assert_eq!(written, 200 - shed);
     }
 }
 
@@ -114,7 +114,7 @@ async fn overlapping_writers_behind_a_long_queue_are_shed_without_effect() {
         (1..cluster.next_id()).for_each(|id| cluster.network.delay(id, Duration::from_millis(20)));
         let (store, key) = (cluster.store(1), format!("{prefix}-shed"));
         // They overlap each other, but conflict with the queue.
-        let overlapping = txn(vec![], [prefix, "b", &key].map(|key| TxnOp::Put(put(key, ""))).into(), vec![]);
+        let overlapping = puts([prefix, "b", &key], "");
         let queue = join_all((0..200).map(|_| store.txn(exclusive(prefix))));
         let late = async {
             sleep(Duration::from_millis(1)).await;
@@ -122,14 +122,10 @@ async fn overlapping_writers_behind_a_long_queue_are_shed_without_effect() {
         };
         let (_, responses) =
             timeout(Duration::from_secs(7), join(queue, late)).await.expect("within the request timeout");
-        let errors = Vec::from_iter(responses.into_iter().filter_map(Result::err));
-        assert!(
-            !errors.is_empty() && errors.iter().all(|error| *error == Error::TooManyRequests),
-            "{errors:?}"
-        );
+        let shed = count_shed(responses);
         store.txn(overlapping).await.expect("the queue has drained");
         let written = cluster.server(1).get(&key, 0).await.expect("it exists").version;
-        assert_eq!(written, 51 - errors.len() as i64);
+        assert_eq!(written, 51 - shed);
     }
 }
 
@@ -140,8 +136,7 @@ async fn writers_of_the_same_keys_share_their_round_trips_and_see_each_other() {
         let write = async |n: u64| {
             // Some are decided while others fetch their rows.
             sleep(Duration::from_millis(n / 2)).await;
-            let ops = ["b", key].map(|key| TxnOp::Put(put(key, "")));
-            store.txn(txn(vec![], ops.into(), vec![])).await.expect("it commits");
+            store.txn(puts(["b", key], "")).await.expect("it commits");
         };
         join_all((0..100).map(write)).await;
         // One at a time, each would take at least three round trips of 4 ms.

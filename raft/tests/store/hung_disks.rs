@@ -40,9 +40,7 @@ async fn a_new_leader_is_replaced_wherever_its_disk_stalls_from_its_vote_to_its_
     let mut has_committed = false;
     for steps in 0.. {
         let mut cluster = Cluster::start(3).await;
-        for n in 0..40 {
-            cluster.server(1).put("k", &n.to_string()).await;
-        }
+        cluster.server(1).count_up("k", 40).await;
         // After a restart, the log is only on the disk.
         cluster.kill_all(1..=3).await;
         cluster.open_all(1..=3).await;
@@ -156,10 +154,7 @@ async fn a_follower_with_a_hung_disk_completes_no_quorum_that_blocks_an_election
     let [leader, hung, near, far @ ..] = cluster.roles::<5>().await;
     hang(&cluster, hung, true);
     cluster.server(leader).put("k", "v").await;
-    for id in far {
-        cluster.network.hold(leader, id, true);
-        cluster.network.hold(id, leader, true);
-    }
+    cluster.network.separate(leader, &far, true);
     assert_fails_over(&cluster, near, &["k"], "the healthy majority includes a member that hears the leader")
         .await;
 }

@@ -11,7 +11,7 @@ use raft::auth::AuthChange;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::logs::warnings_of;
-use crate::harness::{events, next, range, small, watch};
+use crate::harness::{events, next, poll, range, small, watch, watching};
 
 /// The log retained for absent members: about three segments.
 pub(crate) const KEPT_BYTES: u64 = 200_000;
@@ -36,20 +36,14 @@ pub(crate) async fn write(cluster: &Cluster, at: u64, n: u64) {
 
 /// Opens the engine that a member has installed but not yet started on.
 fn copied(cluster: &Cluster, id: u64) -> Engine {
-    let disk = cluster.disks[usize::try_from(id - 1).expect("small")].clone();
+    let disk = cluster.disk(id).clone();
     Engine::open(std::sync::Arc::new(disk), small()).expect("it is whole").engine
 }
 
 /// Waits until the leader no longer retains the log for an absent member.
 pub(crate) async fn forgotten(cluster: &Cluster) {
     let leader = cluster.leader().await;
-    for _ in 0..1_000 {
-        if cluster.store(leader).status().log_held_bytes < KEPT_BYTES {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    panic!("{:?}", cluster.store(leader).status());
+    poll(20, 20, async || cluster.store(leader).status(), |status| status.log_held_bytes < KEPT_BYTES).await;
 }
 
 /// Three members, their leader, and a stopped one that has given up its store for being too far behind.
@@ -92,10 +86,8 @@ async fn a_member_that_was_away_for_too_long_gets_a_new_store() {
     assert_eq!(got, cluster.store(leader).range(all()).await.expect("read"));
     assert_eq!(got.answer.count, 151);
     // The returned member's history goes as far back as that of the others.
-    let mut stream = cluster.store(away).watch_stream();
     let start_revision = cluster.store(leader).status().compacted + 1;
-    stream.create(watch("l00", "", start_revision));
-    assert!(next(&mut stream).await.created);
+    let mut stream = watching(cluster.store(away), watch("l00", "", start_revision)).await;
     assert!(events(&next(&mut stream).await)[0].starts_with("put l00="));
     assert_eq!(cluster.store(away).policy(), cluster.store(leader).policy());
     // The member counts towards the quorum again.
@@ -170,7 +162,7 @@ async fn one_that_restarts_is_not_given_up_for_another() {
 #[tokio::test(start_paused = true)]
 async fn an_install_waits_for_space() {
     let (mut cluster, _, away) = left_behind().await;
-    let disk = cluster.disks[usize::try_from(away - 1).expect("small")].clone();
+    let disk = cluster.disk(away).clone();
     disk.set_free_bytes(Some(100_000));
     let copied = tokio::time::timeout(Duration::from_secs(30), cluster.copy_to(away)).await;
     assert!(copied.is_err(), "it does not fit");
@@ -187,17 +179,8 @@ async fn a_copy_starts_over_at_once_after_its_sources_were_silent_for_long() {
     let added = cluster.add(false).await.expect("added");
     // Otherwise all responses in flight could arrive before the silence.
     cluster.network.throttle(added, Some(1_000_000));
-    let disk = cluster.disks[2].clone();
-    let copied = || {
-        disk.list()
-            .expect("listed")
-            .iter()
-            .filter_map(|name| disk.file_bytes(name))
-            .map(|it| it.len())
-            .sum::<usize>()
-    };
     let silence = async {
-        while copied() < 9_000_000 {
+        while cluster.disk(added).used_bytes().expect("listed") < 9_000_000 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         (1..=2).for_each(|peer| cluster.network.hold(peer, added, true));
@@ -218,7 +201,7 @@ async fn a_copy_starts_over_at_once_after_its_sources_were_silent_for_long() {
 #[tokio::test(start_paused = true)]
 async fn a_complete_image_outlasts_a_crash_a_force_and_its_sources() {
     let (mut cluster, _, away) = left_behind().await;
-    let disk = cluster.disks[usize::try_from(away - 1).expect("small")].clone();
+    let disk = cluster.disk(away).clone();
     let until_marked = async {
         while !String::from_utf8_lossy(&disk.file_bytes("REBUILD").expect("marked"))
             .contains(r#""has_image":true"#)
@@ -298,9 +281,7 @@ async fn a_newcomer_copies_from_nobody_who_has_not_heard_of_it() {
         cluster.store(1).move_leader(3).await.expect("moved");
     }
     // Keep the change from member 1, which the new member contacts first.
-    for from in [2, 3] {
-        cluster.network.hold(from, 1, true);
-    }
+    cluster.network.hold_all(&[2, 3], &[1], true);
     let leader = cluster.store(2).status().leader;
     let revision = cluster.server(leader).put("new", "1").await;
     let id = cluster.add(true).await.expect("added");

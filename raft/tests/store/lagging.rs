@@ -77,8 +77,8 @@ impl Scene {
         (1..self.cluster.next_id()).filter(|id| *id != self.victim)
     }
 
-    fn shrink_disks(&self) {
-        self.healthy().for_each(|id| self.cluster.disks[slot(id)].set_room(ROOM_BYTES));
+    fn shrink_disks(&self, room_bytes: u64) {
+        self.healthy().for_each(|id| self.cluster.disk(id).set_room(room_bytes));
     }
 
     /// The most log that a healthy member retains only for others.
@@ -126,9 +126,8 @@ impl Scene {
     /// Leaves the victim stopped, with a store that is too far behind. The others have 1 MB of live values.
     async fn outrun_victim(&mut self) {
         self.cluster.kill(self.victim).await;
-        for n in 0..64 {
-            self.cluster.server(1).put(&format!("{}{n}", self.keys[0]), &"v".repeat(16_000)).await;
-        }
+        let keys = (0..64).map(|n| format!("{}{n}", self.keys[0]));
+        self.cluster.server(1).fill(keys, &"v".repeat(16_000)).await;
         self.write(5).await;
         self.cluster.open(self.victim).await;
         self.cluster.give_up(self.victim).await;
@@ -154,7 +153,7 @@ fn count(lines: &[String], text: &str) -> usize {
 async fn a_slow_link_fills_no_small_disk() {
     for shape in [Shape::OneGroup, Shape::Groups, Shape::Sets] {
         let mut scene = Scene::new(shape).await;
-        scene.shrink_disks();
+        scene.shrink_disks(ROOM_BYTES);
         scene.cluster.network.throttle(scene.victim, SLOW);
         let peak = scene.write(25).await;
         assert!(peak <= ROOM_BYTES / 2 + 2 * ROUND_BYTES, "{shape:?}: {peak} bytes");
@@ -225,7 +224,7 @@ async fn a_burst_forces_no_rebuild() {
 #[tokio::test(start_paused = true)]
 async fn a_slow_member_that_the_quorum_needs_keeps_its_store() {
     let mut scene = Scene::new(Shape::OneGroup).await;
-    scene.shrink_disks();
+    scene.shrink_disks(ROOM_BYTES);
     scene.cluster.network.throttle(3, SLOW);
     scene.write(5).await;
     scene.cluster.kill(2).await;
@@ -261,10 +260,8 @@ async fn a_copy_that_the_writes_outrun_fills_no_disk_and_pauses() {
         let mut scene = Scene::new(shape).await;
         scene.outrun_victim().await;
         // The copy needs this history last, when its source has dropped it.
-        for _ in 0..16 {
-            scene.cluster.server(1).put(scene.keys[0], &"v".repeat(16_000)).await;
-        }
-        scene.shrink_disks();
+        scene.cluster.server(1).fill([scene.keys[0]; 16], &"v".repeat(16_000)).await;
+        scene.shrink_disks(ROOM_BYTES);
         scene.cluster.network.throttle(scene.victim, SLOW);
         let (writing, mut least_free) = (scene.keep_writing(), u64::MAX);
         let sampling = async {
@@ -298,7 +295,7 @@ async fn the_home_leader_revokes_a_hold_for_which_another_set_has_no_room() {
     scene.outrun_victim().await;
     scene.cluster.copy_to(scene.victim).await;
     // The victim does not start, and so never learns that its own set has revoked its hold.
-    scene.healthy().for_each(|id| scene.cluster.disks[slot(id)].set_room(ROOM_BYTES / 2));
+    scene.shrink_disks(ROOM_BYTES / 2);
     let peak = scene.write(9).await;
     assert!(peak <= ROOM_BYTES / 4 + HELD_BYTES_MAX - KEPT_BYTES, "{peak} bytes");
 }
@@ -318,7 +315,7 @@ async fn a_hold_is_revoked_even_if_its_member_has_caught_up_with_the_home_log() 
     let mut scene = Scene::new(Shape::Sets).await;
     scene.outrun_victim().await;
     scene.cluster.copy_to(scene.victim).await;
-    scene.healthy().for_each(|id| scene.cluster.disks[slot(id)].set_room(ROOM_BYTES / 2));
+    scene.shrink_disks(ROOM_BYTES / 2);
     // The home log's entries are small, so only the other group's lag behind.
     scene.cluster.network.throttle(scene.victim, SLOW);
     scene.cluster.open(scene.victim).await;
@@ -329,7 +326,7 @@ async fn a_hold_is_revoked_even_if_its_member_has_caught_up_with_the_home_log() 
 #[tokio::test(start_paused = true)]
 async fn repeated_rebuilds_pause_ever_longer_unless_the_quorum_needs_the_member() {
     let mut scene = Scene::new(Shape::OneGroup).await;
-    scene.shrink_disks();
+    scene.shrink_disks(ROOM_BYTES);
     scene.cluster.network.throttle(3, Some(50_000));
     let (writing, mut pauses) = (scene.keep_writing(), Vec::new());
     for _ in 0..4 {

@@ -8,24 +8,16 @@ use raft::Error;
 use raft::request::{LeaseGrant, Put};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{Server, events, next, put, watch};
-
-async fn attach(server: &Server, key: &str, lease: i64) {
-    server.store.put(Put { lease, ..put(key, "v") }).await.expect("put");
-}
+use crate::harness::{Server, events, next, put, watch, watching};
 
 #[tokio::test(start_paused = true)]
 async fn an_expired_lease_takes_its_keys_in_one_revision() {
     let server = Server::open(&MemoryDisk::new()).await;
     let id = server.grant(0, 5).await;
     assert!(id > 0);
-    for key in ["b", "a", "c"] {
-        attach(&server, key, id).await;
-    }
+    server.attach(["b", "a", "c"], "v", id).await;
     server.put("c", "detached").await;
-    let mut stream = server.store.watch_stream();
-    stream.create(watch("a", "z", 0));
-    next(&mut stream).await;
+    let mut stream = watching(&server.store, watch("a", "z", 0)).await;
     tokio::time::sleep(Duration::from_millis(4_900)).await;
     assert!(server.get("a", 0).await.is_some(), "not before its time");
     tokio::time::sleep(Duration::from_millis(300)).await;
@@ -39,9 +31,7 @@ async fn leases_that_end_together_do_not_all_go_at_once() {
     let server = Server::open(&MemoryDisk::new()).await;
     for lease in 1..=20 {
         server.grant(lease, 5).await;
-        for key in ["a", "b", "c"] {
-            attach(&server, &format!("{key}{lease}"), lease).await;
-        }
+        server.attach(["a", "b", "c"].map(|key| format!("{key}{lease}")), "v", lease).await;
     }
     let before = server.store.status();
     tokio::time::sleep(Duration::from_secs(6)).await;
@@ -57,7 +47,7 @@ async fn a_lease_holds_its_own_keys_whatever_its_number() {
     let held = [(1, "a"), (i64::MAX, "b"), (i64::MIN, "c"), (-2, "d"), (-1, "e")];
     for (id, key) in held {
         server.grant(id, 100).await;
-        attach(&server, key, id).await;
+        server.attach([key], "v", id).await;
     }
     for (n, (id, key)) in held.into_iter().enumerate() {
         let status = server.store.lease_time_to_live(id, true).await.expect("ttl").answer;
@@ -73,7 +63,7 @@ async fn a_lease_holds_its_own_keys_whatever_its_number() {
 async fn a_lease_kept_alive_lives() {
     let server = Server::open(&MemoryDisk::new()).await;
     let id = server.grant(77, 3).await;
-    attach(&server, "a", id).await;
+    server.attach(["a"], "v", id).await;
     for _ in 0..5 {
         tokio::time::sleep(Duration::from_secs(2)).await;
         assert_eq!(server.store.lease_keep_alive(77).await.expect("renew").answer, 3);
@@ -100,8 +90,7 @@ async fn grants_and_revocations_follow_etcd() {
     assert_eq!(server.store.leases().await.expect("leases").answer, [5, -5, 7], "soonest first");
     assert_eq!(server.store.lease_revoke(404).await, Err(Error::LeaseNotFound));
     assert_eq!(server.store.lease_revoke(-5).await.expect("revoke").revision, 1, "no keys, no revision");
-    attach(&server, "a", 7).await;
-    attach(&server, "b", 7).await;
+    server.attach(["a", "b"], "v", 7).await;
     assert_eq!(server.store.lease_revoke(7).await.expect("revoke").revision, 4);
     assert_eq!(server.get("a", 0).await, None);
     let gone = server.store.put(Put { lease: 7, ..put("c", "v") }).await;
@@ -113,7 +102,7 @@ async fn deadlines_survive_a_restart() {
     let disk = MemoryDisk::new();
     let server = Server::open(&disk).await;
     let id = server.grant(1, 30).await;
-    attach(&server, "a", id).await;
+    server.attach(["a"], "v", id).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
     server.put("tick", "carries lease time").await;
     server.kill().await;
@@ -166,7 +155,7 @@ async fn a_lease_expires_while_a_write_is_always_waiting() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let server = cluster.server(leader);
-    attach(server, "lock", server.grant(0, 2).await).await;
+    server.attach(["lock"], "v", server.grant(0, 2).await).await;
     cluster.network.delay(leader, Duration::from_millis(25));
     let write = async |number: u64| {
         tokio::time::sleep(Duration::from_millis(10 * number)).await;

@@ -9,10 +9,11 @@ use raft::auth::AuthChange;
 use raft::request::Put;
 use raft::{Division, Error};
 
-use crate::harness::{Server, config, put, small};
+use crate::harness::auth::{as_user, enable_auth};
+use crate::harness::{Server, config, put};
 
 /// The output of `future`, and how often it was polled.
-async fn in_steps<T>(future: impl Future<Output = T>) -> (T, usize) {
+pub(crate) async fn in_steps<T>(future: impl Future<Output = T>) -> (T, usize) {
     let (mut future, mut steps) = (pin!(future), 0);
     let counted = poll_fn(|context| {
         steps += 1;
@@ -26,15 +27,9 @@ async fn the_leases_of_a_list_are_checked_in_steps() {
     let server = Server::open(&MemoryDisk::new()).await;
     let store = &server.store;
     join_all((1..=640).map(|id| server.grant(id, 100 * id))).await;
-    for change in [
-        AuthChange::AddUser { name: "root".into(), password: None },
-        AuthChange::AddUser { name: "bob".into(), password: None },
-        AuthChange::GrantRole { user: "root".into(), role: "root".into() },
-        AuthChange::Enable,
-    ] {
-        store.auth_change(change).await.unwrap();
-    }
-    let [root, bob] = ["root", "bob"].map(|name| store.asked_by(store.certified(name.into())));
+    store.auth_change(AuthChange::AddUser { name: "bob".into(), password: None }).await.unwrap();
+    enable_auth(store).await;
+    let [root, bob] = ["root", "bob"].map(|name| as_user(store, name));
     let (listed, steps) = in_steps(bob.leases()).await;
     assert_eq!(listed.unwrap().answer, Vec::from_iter(1..=640));
     assert!(steps >= 10, "{steps}");
@@ -60,7 +55,7 @@ async fn the_keys_of_ranges_are_counted_in_steps() {
     let mut config = config();
     config.identity.origin.division =
         Division { groups: 2, boundaries: (100..260).map(|key| key.to_string()).collect() };
-    let server = Server::open_with(&MemoryDisk::new(), small(), config).await;
+    let server = Server::configured(config).await;
     server.put("200", "v").await;
     let (ranges, steps) = in_steps(server.store.all_ranges()).await;
     assert_eq!(ranges, server.store.ranges());

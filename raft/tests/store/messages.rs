@@ -49,15 +49,13 @@ async fn write_often(cluster: &Cluster, leader: u64) -> i64 {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_costs_a_notice_only_for_followers_with_watchers() {
-    for (watching, want, why) in
+    for (watchers, want, why) in
         [(0, 4, "two appends and their responses"), (1, 5, "and one notice"), (2, 6, "and two")]
     {
         let (cluster, leader, followers) = start().await;
-        let mut streams: Vec<_> =
-            followers[..watching].iter().map(|id| cluster.store(*id).watch_stream()).collect();
-        for stream in &mut streams {
-            stream.create(watch("a", "", 0));
-            assert!(next(stream).await.created);
+        let mut streams = Vec::new();
+        for id in &followers[..watchers] {
+            streams.push(watching(cluster.store(*id), watch("a", "", 0)).await);
         }
         let write = async || _ = cluster.server(leader).put("b", "v").await;
         assert_eq!(messages_each(&cluster, write).await, want, "{why}");

@@ -7,13 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use raft::auth::{Access, AuthChange, Permission};
-use raft::request::{CompareResult, CompareTarget, MemberChange, Put, Range, RangeChange, TxnOp};
+use raft::request::{CompareResult, CompareTarget, MemberChange, Put, Range, RangeChange, Txn, TxnOp};
 use raft::{Error, MemberRules, WatchStream};
 use tokio::time::Instant;
 
+use crate::harness::auth::{add_user, as_user, enable_auth};
 use crate::harness::cluster::Cluster;
-use crate::harness::division::{owners, settled, spread, started, three, to, told, watch_all};
-use crate::harness::{Server, bytes, compare, events, next, put, range, silent, txn, wait_while};
+use crate::harness::division::{owners, settled, spread, started, three, to, told, until_led_by, watch_all};
+use crate::harness::{Server, bytes, compare, events, next, put, puts, range, silent, txn, wait_while};
 
 /// Reads a key with retries, because a member needs a moment to recover from a partition.
 async fn get_at_last(server: &Server, key: &str) -> String {
@@ -175,8 +176,7 @@ async fn what_a_lost_leader_had_locked_is_free_with_the_next() {
 async fn a_transaction_outlives_the_leader_of_its_group() {
     let cluster = settled().await;
     cluster.network.cut(2, true);
-    let puts = ["a", "b", "c"].map(|key| TxnOp::Put(put(key, "x"))).to_vec();
-    let answer = cluster.store(1).txn(txn(Vec::new(), puts, Vec::new())).await;
+    let answer = cluster.store(1).txn(puts(["a", "b", "c"], "x")).await;
     assert_eq!(answer.map(|answer| answer.revision), Ok(2));
 }
 
@@ -186,12 +186,9 @@ async fn a_lock_that_its_group_never_agreed_on_holds_nobody() {
     let cluster = settled().await;
     cluster.server(1).put("b", "1").await;
     // The leader of `b` can receive but not send. It takes the lock, and is then replaced.
-    for to in [1, 3] {
-        cluster.network.hold(2, to, true);
-    }
+    cluster.network.hold_all(&[2], &[1, 3], true);
     let is_first = compare("b", CompareResult::Equal, CompareTarget::Version(1));
-    let both = ["a", "b"].map(|key| TxnOp::Put(put(key, "both"))).to_vec();
-    let both = cluster.store(1).txn(txn(vec![is_first], both, Vec::new()));
+    let both = cluster.store(1).txn(Txn { compare: vec![is_first], ..puts(["a", "b"], "both") });
     let alone = async {
         // A request to a leader that is being replaced may have an unknown outcome.
         while cluster.store(3).put(put("b", "alone")).await.is_err() {}
@@ -214,8 +211,7 @@ async fn a_leader_that_is_behind_decides_nothing() {
     cluster.store(3).linearizable_barrier().await.expect("it has that");
     // Member 3 receives nothing from the home leader, so it misses this transaction.
     cluster.network.hold(1, 3, true);
-    let both = ["a", "b"].map(|key| TxnOp::Put(put(key, "2"))).to_vec();
-    cluster.store(2).txn(txn(Vec::new(), both, Vec::new())).await.expect("it runs");
+    cluster.store(2).txn(puts(["a", "b"], "2")).await.expect("it runs");
     cluster.lead(2, 1, 3).await;
     let late = cluster.store(2).put(put("b", "3"));
     tokio::pin!(late);
@@ -233,8 +229,7 @@ async fn a_lock_outlives_the_leader_that_took_it() {
     // Stall the lock request to the leader of `c`.
     cluster.network.hold(1, 3, true);
     let is_first = compare("b", CompareResult::Equal, CompareTarget::Version(1));
-    let both = ["b", "c"].map(|key| TxnOp::Put(put(key, "2"))).to_vec();
-    let both = cluster.store(1).txn(txn(vec![is_first], both, Vec::new()));
+    let both = cluster.store(1).txn(Txn { compare: vec![is_first], ..puts(["b", "c"], "2") });
     let late = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
         cluster.lead(2, 1, 1).await;
@@ -255,9 +250,7 @@ async fn a_lock_outlives_the_leader_that_took_it() {
 async fn no_key_is_attached_to_a_lease_that_is_ending() {
     let cluster = settled().await;
     let lease = cluster.server(1).grant(7, 60).await;
-    for key in ["a", "b", "c"] {
-        cluster.store(1).put(Put { lease, ..put(key, "x") }).await.expect("attached");
-    }
+    cluster.server(1).attach(["a", "b", "c"], "x", lease).await;
     // The revocation stalls until the group of `b` has a new leader.
     cluster.network.cut(2, true);
     let attached = async {
@@ -327,25 +320,11 @@ async fn a_member_that_comes_back_disturbs_no_group() {
 
 /// Has the first member lead all groups.
 async fn spread_to_first(cluster: &Cluster) {
-    let leads = |cluster: &Cluster| {
-        let groups = cluster.store(1).groups().expect("they are known");
-        groups.iter().map(|group| group.leader).collect::<Vec<_>>()
-    };
-    for group in 1..leads(cluster).len() {
+    let groups = cluster.leaders(1).len();
+    for group in 1..groups {
         cluster.store(1).group_lead(u32::try_from(group).expect("small"), 1).await.expect("told");
     }
-    for _ in 0..1_000 {
-        let leaders = leads(cluster);
-        if leaders.iter().all(|leader| *leader == 1) {
-            return;
-        }
-        if leaders[0] > 1 {
-            // The next iteration retries a failed transfer.
-            let _ = cluster.store(leaders[0]).move_leader(1).await;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    panic!("{:?}", leads(cluster));
+    until_led_by(cluster, &vec![1; groups]).await;
 }
 
 /// Regression: a member with complete logs took seconds to apply them, because it read each cut from disk
@@ -397,8 +376,7 @@ async fn no_group_stands_still_while_two_members_do_not_hear_each_other() {
     let cluster = started().await;
     for (one, other) in [(1, 2), (2, 3), (1, 3)] {
         spread(&cluster).await;
-        let hold = |hold| [(one, other), (other, one)].map(|(from, to)| cluster.network.hold(from, to, hold));
-        hold(true);
+        cluster.network.separate(one, &[other], true);
         // Write at the member that reaches both sides of the partition.
         let at = cluster.server(if one == 1 { 5 - other } else { 1 });
         for key in ["a", "b", "c"] {
@@ -407,14 +385,12 @@ async fn no_group_stands_still_while_two_members_do_not_hear_each_other() {
         }
         let began = Instant::now();
         for _ in 0..20 {
-            for key in ["a", "b", "c"] {
-                at.put(key, "y").await;
-            }
+            at.fill(["a", "b", "c"], "y").await;
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
         let took = began.elapsed();
         assert!(took < Duration::from_secs(11), "{one} and {other}: {took:?}");
-        hold(false);
+        cluster.network.separate(one, &[other], false);
     }
 }
 
@@ -483,25 +459,14 @@ async fn keys_are_attached_to_a_lease_side_by_side() {
 #[tokio::test(start_paused = true)]
 async fn a_former_leader_forbids_nothing() {
     let cluster = settled().await;
-    let (root, bob, role) = ("root".to_owned(), "bob".to_owned(), "r".to_owned());
-    for change in [
-        AuthChange::AddUser { name: root.clone(), password: Some(bytes("1")) },
-        AuthChange::GrantRole { user: root.clone(), role: root },
-        AuthChange::AddUser { name: bob.clone(), password: Some(bytes("2")) },
-        AuthChange::AddRole { name: role.clone() },
-        AuthChange::GrantRole { user: bob.clone(), role: role.clone() },
-        AuthChange::Enable,
-    ] {
-        cluster.store(1).auth_change(change).await.expect("changed");
-    }
-    let put_by_bob = async |at: u64| {
-        let store = cluster.store(at);
-        store.asked_by(store.certified(bob.clone())).put(put("b", "x")).await.map(drop)
-    };
+    add_user(cluster.store(1), "bob", &[]).await;
+    enable_auth(cluster.store(1)).await;
+    let put_by_bob = async |at| as_user(cluster.store(at), "bob").put(put("b", "x")).await.map(drop);
     assert_eq!(put_by_bob(2).await, Err(Error::PermissionDenied));
     cluster.network.cut(2, true);
     let permission = Permission { access: Access::ReadWrite, key: bytes("b"), range_end: Bytes::new() };
-    cluster.store(1).auth_change(AuthChange::GrantPermission { role, permission }).await.expect("granted");
+    let grant = AuthChange::GrantPermission { role: "bob".into(), permission };
+    cluster.store(1).auth_change(grant).await.expect("granted");
     assert_eq!(put_by_bob(1).await, Ok(()));
     assert_eq!(put_by_bob(2).await, Err(Error::Timeout), "nobody knows here");
 }

@@ -99,8 +99,7 @@ async fn a_distant_follower_completes_the_quorum_when_the_near_one_fails() {
 async fn long_round_trips_are_logged_with_the_flag_to_change() {
     let warnings = crate::harness::logs::warnings_of(async {
         let cluster = Cluster::start(3).await;
-        let leader = cluster.leader().await;
-        let follower = others(leader)[0];
+        let [leader, follower, _] = cluster.roles().await;
         for _ in 0..8 {
             cluster.network.hold(leader, follower, true);
             let release = async {
@@ -126,16 +125,12 @@ async fn a_leader_that_hears_nobody_is_replaced() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     // The leader can send but not receive. Its heartbeats alone must not prevent an election.
-    for other in others(leader) {
-        cluster.network.hold(other, leader, true);
-    }
+    cluster.network.hold_all(&others(leader), &[leader], true);
     let took = until_written(&cluster, others(leader)[0]).await;
     assert!(took < Duration::from_secs(5), "it took {took:?}");
     let next = cluster.store(others(leader)[0]).status().leader;
     assert_ne!(next, leader);
-    for other in others(leader) {
-        cluster.network.hold(other, leader, false);
-    }
+    cluster.network.hold_all(&others(leader), &[leader], false);
     // The old leader must step down before a write through it can succeed.
     until_written(&cluster, leader).await;
     assert_eq!(cluster.store(leader).status().leader, next, "it follows");
@@ -144,21 +139,16 @@ async fn a_leader_that_hears_nobody_is_replaced() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_hears_nobody_disturbs_nobody() {
     let cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let deaf = others(leader)[0];
+    let [leader, deaf, _] = cluster.roles().await;
     let term = cluster.store(leader).raft_term();
-    for other in others(deaf) {
-        cluster.network.hold(other, deaf, true);
-    }
+    cluster.network.hold_all(&others(deaf), &[deaf], true);
     for round in 0..100 {
         let began = Instant::now();
         cluster.server(leader).put("a", "1").await;
         assert!(began.elapsed() < Duration::from_millis(100), "put {round} took {:?}", began.elapsed());
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    for other in others(deaf) {
-        cluster.network.hold(other, deaf, false);
-    }
+    cluster.network.hold_all(&others(deaf), &[deaf], false);
     cluster.server(deaf).put("a", "2").await;
     assert_eq!(cluster.store(leader).status().leader, leader, "nobody had a reason to choose another one");
     assert_eq!(cluster.store(deaf).raft_term(), term);
@@ -167,8 +157,7 @@ async fn a_member_that_hears_nobody_disturbs_nobody() {
 #[tokio::test(start_paused = true)]
 async fn who_is_behind_but_hears_its_leader_does_not_stand() {
     let mut cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let behind = others(leader)[0];
+    let [leader, behind, _] = cluster.roles().await;
     let term = cluster.store(leader).raft_term();
     cluster.kill(behind).await;
     // The follower's missing entries are only on the leader's disk, whose reads are stalled.
@@ -191,15 +180,13 @@ async fn a_hand_over_whose_votes_are_lost_ends_well() {
     for round in 0..6 {
         let [leader, to, third] = cluster.roles().await;
         // The transferee campaigns in a higher term, but its vote requests are stalled.
-        cluster.network.hold(to, leader, true);
-        cluster.network.hold(to, third, true);
+        cluster.network.hold_all(&[to], &[leader, third], true);
         let moved = cluster.store(leader).move_leader(to).await;
         assert_eq!(moved, Err(Error::Timeout), "round {round}");
         tokio::time::sleep(Duration::from_millis(500 * round)).await;
         let took = until_written(&cluster, third).await;
         assert!(took < Duration::from_secs(5), "round {round}: {took:?} without it");
-        cluster.network.hold(to, leader, false);
-        cluster.network.hold(to, third, false);
+        cluster.network.hold_all(&[to], &[leader, third], false);
         let took = until_written(&cluster, to).await;
         assert!(took < Duration::from_secs(3), "round {round}: {took:?} after it was heard again");
         let term = cluster.store(cluster.leader().await).raft_term();
@@ -211,8 +198,7 @@ async fn a_hand_over_whose_votes_are_lost_ends_well() {
 #[tokio::test(start_paused = true)]
 async fn leases_kept_alive_by_others_outlive_a_leader_that_was_away() {
     let cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let other = others(leader)[0];
+    let [leader, other, _] = cluster.roles().await;
     let store = cluster.store(other).clone();
     let id = store.lease_grant(LeaseGrant { id: 5, ttl_seconds: 5 }).await.expect("granted").answer.id;
     store.put(raft::request::Put { lease: id, ..put("a", "v") }).await.expect("put");
@@ -233,18 +219,13 @@ async fn leases_kept_alive_by_others_outlive_a_leader_that_was_away() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_at_a_member_that_is_behind_tells_nothing_below_its_start() {
     let cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let behind = others(leader)[0];
+    let [leader, behind, _] = cluster.roles().await;
     cluster.network.hold(leader, behind, true);
-    for n in 0..5 {
-        cluster.server(leader).put("k", &n.to_string()).await;
-    }
+    cluster.server(leader).count_up("k", 5).await;
     let start_revision = cluster.store(leader).revision() + 1;
-    let mut stream = cluster.store(behind).watch_stream();
     let watch =
         WatchCreate { key: bytes("k"), progress_notify: true, start_revision, ..WatchCreate::default() };
-    stream.create(watch);
-    assert!(next(&mut stream).await.created);
+    let mut stream = watching(cluster.store(behind), watch).await;
     stream.progress();
     silent(&mut stream).await;
     cluster.network.hold(leader, behind, false);
@@ -314,8 +295,7 @@ fn frame(id: u64, kind: u8, body: &[u8]) -> Vec<u8> {
 #[tokio::test(start_paused = true)]
 async fn nonsense_from_a_peer_is_dropped_and_counted() {
     let cluster = recorded().await;
-    let leader = cluster.leader().await;
-    let victim = others(leader)[0];
+    let [leader, victim, _] = cluster.roles().await;
     let said = cluster.network.said(leader, victim).concat();
     let hello = &said[..frame_len(&said)];
     let refused = || cluster.store(victim).metrics().peer_refusals;
@@ -350,9 +330,7 @@ async fn whoever_asked_a_leader_and_takes_its_place_does_not_wait_for_it() {
         let leader = cluster.leader().await;
         let others = others(leader);
         // The leader receives both followers' read requests, but cannot respond.
-        for other in others {
-            cluster.network.hold(leader, other, true);
-        }
+        cluster.network.hold_all(&[leader], &others, true);
         let read = |id: u64| {
             let store = cluster.store(id).clone();
             tokio::spawn(async move { store.range(range("a", "")).await })
@@ -360,9 +338,7 @@ async fn whoever_asked_a_leader_and_takes_its_place_does_not_wait_for_it() {
         let reads = others.map(read);
         wait_while(Duration::from_millis(10), || !others.contains(&cluster.store(others[0]).status().leader))
             .await;
-        for other in others {
-            cluster.network.hold(leader, other, false);
-        }
+        cluster.network.hold_all(&[leader], &others, false);
         for read in reads {
             read.await.expect("no panic").unwrap_or_else(|error| panic!("round {round}: {error}"));
         }

@@ -13,7 +13,9 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{Server, bytes, compare, delete, events, next, put, silent, txn, wait_while};
+use crate::harness::{
+    Server, compare, delete, division, events, next, put, range, silent, txn, wait_while, watch, watching,
+};
 use crate::install::left_behind;
 
 async fn fill(server: &Server, prefix: &str, keys: usize) {
@@ -21,8 +23,7 @@ async fn fill(server: &Server, prefix: &str, keys: usize) {
 }
 
 async fn count(store: &Store, key: &str, end: &str, revision: i64) -> i64 {
-    let request =
-        Range { key: bytes(key), range_end: bytes(end), revision, serializable: true, ..Range::default() };
+    let request = Range { revision, serializable: true, ..range(key, end) };
     store.range(request).await.expect("range").answer.count
 }
 
@@ -91,16 +92,8 @@ async fn a_watch_is_told_all_of_it_in_one_answer() {
     let disk = MemoryDisk::new();
     let server = Server::open(&disk).await;
     fill(&server, "d", 50).await;
-    let watch = |start_revision| WatchCreate {
-        key: bytes("d"),
-        range_end: bytes("e"),
-        start_revision,
-        prev_kv: true,
-        ..WatchCreate::default()
-    };
-    let mut live = server.store.watch_stream();
-    live.create(watch(0));
-    next(&mut live).await;
+    let watch = |start_revision| WatchCreate { prev_kv: true, ..watch("d", "e", start_revision) };
+    let mut live = watching(&server.store, watch(0)).await;
     let deleted =
         server.store.delete_range(DeleteRange { prev_kv: true, ..delete("d", "e") }).await.expect("delete");
     assert_eq!((deleted.revision, deleted.answer.deleted, deleted.answer.prev_kvs.len()), (52, 50, 50));
@@ -116,9 +109,7 @@ async fn a_watch_is_told_all_of_it_in_one_answer() {
         if let Some(revision) = compact {
             server.store.compact(revision).await.expect("compact");
         }
-        let mut past = server.store.watch_stream();
-        past.create(WatchCreate { prev_kv: false, ..watch(52) });
-        next(&mut past).await;
+        let mut past = watching(&server.store, WatchCreate { prev_kv: false, ..watch(52) }).await;
         assert_eq!(events(&next(&mut past).await), want, "compacted at {compact:?}");
         assert_eq!(events(&next(&mut past).await), ["put d=later@53"]);
         silent(&mut past).await;
@@ -128,17 +119,10 @@ async fn a_watch_is_told_all_of_it_in_one_answer() {
 #[tokio::test(start_paused = true)]
 async fn what_is_long_is_told_in_pieces_and_only_to_whom_it_concerns() {
     let config = raft::StoreConfig { max_request_bytes: 20_000, part_keys: 7, ..crate::harness::config() };
-    let server = Server::open_with(&MemoryDisk::new(), crate::harness::small(), config).await;
+    let server = Server::configured(config).await;
     let key = |n: usize| format!("d{n:03}{}", "x".repeat(10_000));
-    for n in 0..120 {
-        server.put(&key(n), "v").await;
-    }
-    let watch = |watch_id, key: &str, end: &str| WatchCreate {
-        watch_id,
-        key: bytes(key),
-        range_end: bytes(end),
-        ..WatchCreate::default()
-    };
+    server.fill((0..120).map(key), "v").await;
+    let watch = |watch_id, key: &str, end: &str| WatchCreate { watch_id, ..watch(key, end, 0) };
     let mut whole = server.store.watch_stream();
     let mut fragments = server.store.watch_stream();
     let mut others = server.store.watch_stream();
@@ -290,11 +274,8 @@ async fn a_lease_that_holds_many_keys_ends_as_one() {
     let server = Server::open(&MemoryDisk::new()).await;
     for (id, ttl_seconds) in [(5, 1000), (6, 10)] {
         server.grant(id, ttl_seconds).await;
-        for n in 0..60 {
-            // Interleave the keys of the two leases.
-            let key = format!("k{:03}", 2 * n + id);
-            server.store.put(Put { lease: id, ..put(&key, "v") }).await.expect("put");
-        }
+        // Interleave the keys of the two leases.
+        server.attach((0..60).map(|n| format!("k{:03}", 2 * n + id)), "v", id).await;
     }
     let (store, before) = (server.store.clone(), server.store.status().raft_applied_index);
     let revoked = tokio::spawn(async move { store.lease_revoke(5).await.expect("revoke").revision });
@@ -364,8 +345,8 @@ async fn ask(store: &Store, random: &mut SmallRng, leases: &mut i64) -> Option<(
             (deleted > 0).then_some((done.revision, Done::Delete { from, to, deleted }))
         }
         75..93 => {
-            let range = Range { key: bytes(&from), range_end: bytes(&to), ..Range::default() };
-            let request = txn(vec![], vec![TxnOp::Range(range), TxnOp::Put(put(&one, "v"))], vec![]);
+            let request =
+                txn(vec![], vec![TxnOp::Range(range(&from, &to)), TxnOp::Put(put(&one, "v"))], vec![]);
             let done = store.txn(request).await.expect("txn");
             let TxnOpAnswer::Range(range) = &done.answer.answers[0] else { panic!("{done:?}") };
             Some((done.revision, Done::CountAndPut { from, to, count: range.count, key: one }))
@@ -427,27 +408,15 @@ fn replay(mut done: Vec<(i64, Done)>, last: i64) -> (Vec<Vec<String>>, Vec<Strin
 
 async fn judge(store: &Store, after: &[Vec<String>], told: &[String], seed: u64) {
     for (revision, want) in after.iter().enumerate().skip(1) {
-        let all =
-            Range { key: bytes("\0"), range_end: bytes("\0"), revision: revision as i64, ..Range::default() };
+        let all = Range { revision: revision as i64, ..range("\0", "\0") };
         let got = store.range(all).await.expect("range").answer;
         let got: Vec<String> =
             got.kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned()).collect();
         assert_eq!(&got, want, "seed {seed}: at revision {revision}");
         assert_eq!(count(store, "\0", "\0", revision as i64).await, want.len() as i64, "seed {seed}");
     }
-    let mut stream = store.watch_stream();
-    stream.create(WatchCreate {
-        key: bytes("\0"),
-        range_end: bytes("\0"),
-        start_revision: 2,
-        ..WatchCreate::default()
-    });
-    next(&mut stream).await;
-    let mut got = Vec::new();
-    while got.len() < told.len() {
-        got.extend(events(&next(&mut stream).await));
-    }
-    assert_eq!(got, told, "seed {seed}");
+    let mut stream = watching(store, watch("\0", "\0", 2)).await;
+    assert_eq!(division::told(&mut stream, told.len()).await, told, "seed {seed}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,6 +9,7 @@ use raft::{Error, Store};
 use serde_json::json;
 use tokio::task::JoinHandle;
 
+use crate::harness::auth::{as_user, enable_auth};
 use crate::harness::cluster::Cluster;
 use crate::harness::{Server, config, policy, put, range};
 
@@ -106,9 +107,7 @@ async fn a_rate_limit_covers_its_prefix_alone_and_never_the_policy() {
     let mut server = Server::open(&MemoryDisk::new()).await;
     server.store = server.store.asked_by(Caller::Nobody);
     server.set_policy(json!({"rate_limits": [{"prefix": "a/", "requests_per_second": 1, "burst": 3}]})).await;
-    for _ in 0..3 {
-        server.put("a/1", "").await;
-    }
+    server.fill(["a/1"; 3], "").await;
     assert_eq!(server.store.put(put("a/2", "")).await.map(drop), Err(Error::TooManyRequests));
     let all = range("\0", "\0");
     assert_eq!(server.store.range(all).await.map(drop), Ok(()), "a wider list");
@@ -130,18 +129,10 @@ async fn a_rate_limit_covers_its_prefix_alone_and_never_the_policy() {
 async fn denied_requests_leave_the_rate_limit_of_a_prefix_to_its_users() {
     let server = Server::open(&MemoryDisk::new()).await;
     server.set_policy(json!({"rate_limits": [{"prefix": "a/", "requests_per_second": 1}]})).await;
-    for change in [
-        AuthChange::AddUser { name: "root".to_owned(), password: None },
-        AuthChange::AddUser { name: "guest".to_owned(), password: None },
-        AuthChange::GrantRole { user: "root".to_owned(), role: "root".to_owned() },
-        AuthChange::Enable,
-    ] {
-        server.store.auth_change(change).await.expect("changed");
-    }
-    let put_as = async |name: &str| {
-        let store = server.store.asked_by(server.store.certified(name.to_owned()));
-        store.put(put("a/1", "")).await.map(drop)
-    };
+    let guest = AuthChange::AddUser { name: "guest".to_owned(), password: None };
+    server.store.auth_change(guest).await.expect("added");
+    enable_auth(&server.store).await;
+    let put_as = async |name: &str| as_user(&server.store, name).put(put("a/1", "")).await.map(drop);
     for _ in 0..3 {
         assert_eq!(put_as("guest").await, Err(Error::PermissionDenied));
     }

@@ -4,30 +4,23 @@ use std::time::Duration;
 
 use engine::disk::MemoryDisk;
 use futures_util::future::join_all;
-use raft::request::{Put, Range, TxnOp};
+use raft::request::{Put, TxnOp};
 use raft::{Error, Store};
 use serde_json::json;
 
 use crate::harness::division::settled;
-use crate::harness::{Server, bytes, delete, put, txn};
+use crate::harness::{Server, delete, poll, put, range, txn};
 
 /// Keys and bytes of each quota, once they are counted.
 async fn usage(store: &Store) -> Vec<(u64, u64)> {
     store.linearizable_barrier().await.expect("a leader");
-    for _ in 0..1_000 {
-        let usage = store.quota_usage();
-        if usage.iter().all(|used| used.is_exact) {
-            return usage.iter().map(|used| (used.keys, used.bytes)).collect();
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("the count never ends: {:?}", store.quota_usage());
+    let usage = poll(10, 10, async || store.quota_usage(), |usage| usage.iter().all(|used| used.is_exact));
+    usage.await.iter().map(|used| (used.keys, used.bytes)).collect()
 }
 
 /// Keys and bytes from `key` to `end`, by reading them.
 async fn scan(store: &Store, key: &str, end: &str) -> (u64, u64) {
-    let range = Range { key: bytes(key), range_end: bytes(end), ..Range::default() };
-    let kvs = store.range(range).await.expect("read").answer.kvs;
+    let kvs = store.range(range(key, end)).await.expect("read").answer.kvs;
     (kvs.len() as u64, kvs.iter().map(|kv| (kv.key.len() + kv.value.len()) as u64).sum())
 }
 

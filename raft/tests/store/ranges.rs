@@ -10,8 +10,7 @@ use raft::{Error, Store};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::harness::cluster::Cluster;
-use crate::harness::division::{open_divided, owners, spread, started, three, to, told, watch_all};
+use crate::harness::division::{open_divided, owners, settled, started, to, told, watch_all};
 use crate::harness::{Server, bytes, config, delete, put, small, txn};
 
 /// A policy with small thresholds and short periods, and these changes.
@@ -138,17 +137,14 @@ async fn a_pin_gets_its_own_range_and_outlasts_a_move_by_hand() {
 
 #[tokio::test(start_paused = true)]
 async fn leaders_spread_unless_they_were_set_by_hand() {
-    let cluster = Cluster::divided(3, &three()).started().await;
-    spread(&cluster).await;
-    let leaders =
-        || Vec::from_iter(cluster.store(1).groups().expect("known").iter().map(|group| group.leader));
+    let cluster = settled().await;
     set(cluster.server(1), json!({})).await;
     cluster.store(1).move_leader(2).await.expect("it moves");
     sleep(Duration::from_secs(8)).await;
-    assert_eq!(leaders(), [2, 1, 3]);
+    assert_eq!(cluster.leaders(1), [2, 1, 3]);
     cluster.store(1).group_lead(1, 2).await.expect("it is set");
     sleep(Duration::from_secs(15)).await;
-    assert_eq!(leaders(), [2, 2, 3]);
+    assert_eq!(cluster.leaders(1), [2, 2, 3]);
     let notes = cluster.store(3).range_plan().await.expect("a plan").notes;
     assert!(notes[0].ends_with("the leader of group 1 was set by hand"), "{notes:?}");
 }

@@ -139,9 +139,7 @@ async fn values_that_have_moved_between_two_pieces_are_found_again() {
     let mut kvs = pieces.next(20_000).await.expect("a piece").kvs;
     let released = || server.store.engine().stats().segments_released;
     let before = released();
-    for _ in 0..500 {
-        server.put("other", &"v".repeat(300)).await;
-    }
+    server.fill(["other"; 500], &"v".repeat(300)).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(released() > before, "files of the values were given up");
     kvs.extend(read(pieces, 20_000).await.0.kvs);

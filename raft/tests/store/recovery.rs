@@ -3,28 +3,23 @@
 
 use std::time::Duration;
 
-use engine::disk::MemoryDisk;
-use raft::auth::{AuthChange, Caller};
+use raft::auth::Caller;
 use raft::request::Range;
 use raft::{Error, Store};
 use tokio::time::{sleep, timeout};
 
-use crate::harness::cluster::Cluster;
+use crate::harness::auth::enable_auth;
+use crate::harness::cluster::{Cluster, slot};
 use crate::harness::division::settled;
 use crate::harness::logs::warnings_of;
-use crate::harness::{put, range};
+use crate::harness::{poll, put, range};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 /// With three groups, each group owns one of these keys.
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
 async fn eventually(what: &str, holds: impl Fn() -> bool) {
-    let held = async {
-        while !holds() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(DEADLINE, held).await.unwrap_or_else(|_| panic!("not in time: {what}"));
+    poll(DEADLINE.as_secs(), 10, async || (what, holds()), |(_, holds)| *holds).await;
 }
 
 /// The revision and the number of keys that a serializable read finds.
@@ -36,34 +31,16 @@ async fn local(store: &Store) -> raft::Result<(i64, i64)> {
 /// Writes `rounds` keys in each group. Returns the last revision.
 async fn write(cluster: &Cluster, through: u64, rounds: usize) -> i64 {
     for n in 0..rounds {
-        for key in KEYS {
-            cluster.server(through).put(&format!("{key}{n}"), "v").await;
-        }
+        cluster.server(through).fill(KEYS.map(|key| format!("{key}{n}")), "v").await;
     }
     cluster.store(through).revision()
 }
 
-async fn enable_auth(store: &Store) {
-    let root = || "root".to_owned();
-    for change in [
-        AuthChange::AddUser { name: root(), password: None },
-        AuthChange::AddRole { name: root() },
-        AuthChange::GrantRole { user: root(), role: root() },
-        AuthChange::Enable,
-    ] {
-        store.auth_change(change).await.expect("changed");
-    }
-}
-
-fn disk(cluster: &mut Cluster, id: u64) -> &mut MemoryDisk {
-    &mut cluster.disks[usize::try_from(id - 1).expect("small")]
-}
-
 /// Takes all members down; `survivor` loses its power first.
 async fn black_out(cluster: &mut Cluster, survivor: u64) {
-    let remains = disk(cluster, survivor).crash(1);
+    let remains = cluster.disk(survivor).crash(1);
     cluster.kill_all(1..=3).await;
-    *disk(cluster, survivor) = remains;
+    cluster.disks[slot(survivor)] = remains;
 }
 
 async fn cluster_of(groups: u32) -> Cluster {
@@ -80,7 +57,7 @@ async fn a_member_that_restarts_alone_has_all_that_it_had_applied() {
         let revision = write(&cluster, 2, 10).await;
         enable_auth(cluster.store(2)).await;
         cluster.kill_all([2, 1, 3]).await;
-        *disk(&mut cluster, 2) = disk(&mut cluster, 2).crash(1);
+        cluster.disks[slot(2)] = cluster.disk(2).crash(1);
         cluster.open(2).await;
         let store = cluster.store(2);
         assert_eq!(local(store).await, Ok((revision, 30)), "{groups} groups");
@@ -223,11 +200,11 @@ async fn a_follower_on_an_older_copy_catches_up_once_the_others_confirm_the_lead
         let mut cluster = cluster_of(groups).await;
         let [leader, reverted, other] = cluster.roles().await;
         write(&cluster, reverted, 1).await;
-        let copy = disk(&mut cluster, reverted).crash(1);
+        let copy = cluster.disk(reverted).crash(1);
         let revision = write(&cluster, reverted, 7).await;
         sleep(Duration::from_millis(500)).await;
         cluster.kill(reverted).await;
-        *disk(&mut cluster, reverted) = copy;
+        cluster.disks[slot(reverted)] = copy;
         if groups == 1 {
             // The reverted member may have forgotten its vote for the other follower.
             cluster.network.cut(other, true);
@@ -247,11 +224,11 @@ async fn a_follower_on_an_older_copy_catches_up_once_the_others_confirm_the_lead
 #[tokio::test(start_paused = true)]
 async fn one_full_disk_stops_only_its_own_member() {
     for (groups, is_leader) in [(1, false), (1, true), (3, false), (3, true)] {
-        let (mut cluster, why) = (cluster_of(groups).await, format!("{groups} groups, leader {is_leader}"));
+        let (cluster, why) = (cluster_of(groups).await, format!("{groups} groups, leader {is_leader}"));
         let [leader, follower, other] = cluster.roles().await;
         let full = if is_leader { leader } else { follower };
         write(&cluster, other, 1).await;
-        disk(&mut cluster, full).set_room(0);
+        cluster.disk(full).set_room(0);
         timeout(DEADLINE, cluster.store(full).until_available(false)).await.expect(&why);
         sleep(Duration::from_millis(100)).await;
         let value = "v".repeat(4_000);
@@ -262,7 +239,7 @@ async fn one_full_disk_stops_only_its_own_member() {
         assert_eq!(cluster.store(other).alarms(), [], "{why}");
         assert_eq!(cluster.store(full).put(put("a", "v")).await.map(drop), Err(Error::DiskFull), "{why}");
         assert_eq!(cluster.store(full).linearizable_barrier().await, Err(Error::DiskFull), "{why}");
-        disk(&mut cluster, full).set_room(1 << 30);
+        cluster.disk(full).set_room(1 << 30);
         timeout(DEADLINE, cluster.store(full).until_available(true)).await.expect(&why);
         let revision = cluster.store(other).revision();
         eventually(&why, || cluster.store(full).revision() == revision).await;
@@ -275,7 +252,7 @@ async fn a_full_member_that_the_majority_needs_raises_the_alarm_and_commits_dele
     let mut cluster = Cluster::start(3).await;
     let [leader, full, other] = cluster.roles().await;
     write(&cluster, full, 1).await;
-    disk(&mut cluster, full).set_room(0);
+    cluster.disk(full).set_room(0);
     timeout(DEADLINE, cluster.store(full).until_available(false)).await.expect("it withdraws");
     cluster.kill(other).await;
     eventually("the alarm", || !cluster.store(leader).alarms().is_empty()).await;
@@ -288,14 +265,14 @@ async fn a_full_member_that_the_majority_needs_raises_the_alarm_and_commits_dele
 
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_was_full_only_during_a_partition_raises_no_alarm() {
-    let mut cluster = Cluster::start(3).await;
+    let cluster = Cluster::start(3).await;
     let [leader, full, _] = cluster.roles().await;
     write(&cluster, full, 1).await;
     cluster.network.cut(full, true);
-    disk(&mut cluster, full).set_room(0);
+    cluster.disk(full).set_room(0);
     // By then the member has given up on its peers' reports, and has requested the alarm.
     sleep(Duration::from_secs(5)).await;
-    disk(&mut cluster, full).set_room(1 << 30);
+    cluster.disk(full).set_room(1 << 30);
     eventually("it has space", || !cluster.store(full).engine().is_short_of_space()).await;
     cluster.network.cut(full, false);
     for _ in 0..10 {
@@ -310,7 +287,7 @@ async fn a_needed_member_survives_a_backlog_beyond_its_reserve() {
         let mut cluster = cluster_of(groups).await;
         let [leader, full, other] = cluster.roles().await;
         write(&cluster, full, 1).await;
-        disk(&mut cluster, full).set_room(0);
+        cluster.disk(full).set_room(0);
         timeout(DEADLINE, cluster.store(full).until_available(false)).await.expect("it withdraws");
         sleep(Duration::from_secs(2)).await;
         cluster.server(leader).fill(KEYS.iter().cycle().take(30), &"v".repeat(20_000)).await;
@@ -320,7 +297,7 @@ async fn a_needed_member_survives_a_backlog_beyond_its_reserve() {
         assert!(cluster.store(full).engine().log().poisoned().is_none(), "{groups} groups");
         let revision = cluster.store(leader).revision();
         assert!(cluster.store(full).revision() < revision, "the backlog does not fit");
-        disk(&mut cluster, full).set_room(1 << 30);
+        cluster.disk(full).set_room(1 << 30);
         eventually("it catches up", || cluster.store(full).revision() == revision).await;
     }
 }
@@ -339,20 +316,20 @@ async fn a_member_survives_pipelined_appends_that_fit_only_one_at_a_time() {
         }
         let [leader, full, other] = cluster.roles().await;
         write(&cluster, full, 1).await;
-        disk(&mut cluster, full).set_room(0);
+        cluster.disk(full).set_room(0);
         timeout(DEADLINE, cluster.store(full).until_available(false)).await.expect("it withdraws");
         sleep(Duration::from_secs(2)).await;
         cluster.server(leader).fill(KEYS.iter().cycle().take(120), &"v".repeat(40_000)).await;
         cluster.kill(other).await;
         // An append carries up to 1 MiB. After the first, several arrive during one sync.
         cluster.server(full).sync_time.send_replace(Duration::from_millis(20));
-        disk(&mut cluster, full).set_room(2560 << 10);
+        cluster.disk(full).set_room(2560 << 10);
         sleep(Duration::from_secs(10)).await;
         let failure = cluster.store(full).engine().log().poisoned();
         assert!(failure.is_none(), "{groups} groups: {failure:?}");
         let revision = cluster.store(leader).revision();
         assert!(cluster.store(full).revision() < revision, "the backlog does not fit");
-        disk(&mut cluster, full).set_room(1 << 30);
+        cluster.disk(full).set_room(1 << 30);
         eventually("it catches up", || cluster.store(full).revision() == revision).await;
     }
 }
@@ -368,7 +345,7 @@ async fn a_member_is_left_behind_only_while_a_majority_serves_without_it() {
         write(&cluster, leader, 1).await;
         timeout(SOON, store.until_left_behind()).await.expect_err(&why);
         if is_full {
-            disk(&mut cluster, faulty).set_room(0);
+            cluster.disk(faulty).set_room(0);
         } else {
             cluster.server(faulty).syncs.send_replace(false);
         }
@@ -402,17 +379,17 @@ async fn a_stalled_leader_is_left_behind_only_after_it_could_hand_over() {
 
 #[tokio::test(start_paused = true)]
 async fn a_sole_member_with_a_full_disk_is_not_left_behind() {
-    let mut cluster = Cluster::start(1).await;
+    let cluster = Cluster::start(1).await;
     write(&cluster, 1, 1).await;
-    disk(&mut cluster, 1).set_room(0);
+    cluster.disk(1).set_room(0);
     timeout(DEADLINE, cluster.store(1).until_left_behind()).await.expect_err("no other member serves");
     cluster.server(1).delete("a0").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_member_does_not_make_its_set_look_leaderless() {
-    let mut cluster = crate::sets::six().await;
-    disk(&mut cluster, 4).set_room(0);
+    let cluster = crate::sets::six().await;
+    cluster.disk(4).set_room(0);
     timeout(DEADLINE, cluster.store(4).until_available(false)).await.expect("it withdraws");
     sleep(Duration::from_secs(3)).await;
     cluster.server(1).put("z", "v").await;

@@ -38,9 +38,7 @@ async fn the_rest_serve_without_a_member_that_is_killed_after_its_removal() {
                 assert!(!cluster.store(id).voters().contains(&removed), "{id} counts on it");
             }
             serves(&cluster, ids[0]).await;
-            cluster.kill(ids[0]).await;
-            cluster.open(ids[0]).await;
-            cluster.joined(ids[0]).await;
+            cluster.restart(ids[0]).await;
             serves(&cluster, ids[0]).await;
         }
     }

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use engine::check::Damage;
+use engine::disk::Disk as _;
 use engine::{KeyRange, Place, Space, Value};
 use raft::request::Range;
 use raft::{Division, Store};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::logs::warnings_of;
-use crate::harness::{bytes, small};
+use crate::harness::{bytes, files_with, poll, small};
 
 /// A value that is easy to find in the files.
 fn value(n: usize) -> String {
@@ -54,50 +55,21 @@ async fn get_what_they_have(division: &Division) {
     assert_eq!(cluster.store(leader).damages(), (0, 0), "all have the same");
     // Make a follower diverge, and then the leader.
     for id in [leader % 3 + 1, leader] {
-        let engine = cluster.store(id).engine();
-        let main = engine.revision();
-        let ghost = engine::Write {
-            space: Space::Kv,
-            key: bytes("ghost"),
-            revision: engine::Revision { main, sub: 9 },
-            create: main,
-            version: 1,
-            lease: 0,
-            weight: 1,
-            value: Some(Value::Inline(bytes("boo"))),
-        };
-        engine.apply(&[ghost], main);
+        cluster.diverge(id, "ghost");
         cluster.give_up(id).await;
         cluster.join_and_serve(id).await;
         assert_eq!(cluster.server(id).get("ghost", 0).await, None);
     }
 }
 
-/// Flips a bit of `pattern` in each of a member's files whose name has the suffix `ends`. Returns the changed
-/// files.
-pub(crate) fn rot(cluster: &Cluster, id: u64, pattern: &[u8], ends: &str) -> Vec<String> {
-    let disk = &cluster.disks[usize::try_from(id - 1).expect("small")];
-    let mut hit = Vec::new();
-    for name in engine::disk::Disk::list(disk).expect("names") {
-        let bytes = disk.file_bytes(&name).expect("there");
-        if name.ends_with(ends)
-            && let Some(at) = bytes.windows(pattern.len()).position(|window| window == pattern)
-        {
-            disk.flip_bit(&name, at as u64 + 3, 2);
-            hit.push(name);
-        }
-    }
-    hit
-}
-
-async fn healed(store: &Store, what: impl AsyncFn(&Store) -> bool) {
-    for _ in 0..2_000 {
-        if what(store).await {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("it is not healed in 20 s");
+/// Flips a bit of `pattern` in each of a member's files whose name has the suffix `ends`. Returns the number
+/// of changed files.
+pub(crate) fn rot(cluster: &Cluster, id: u64, pattern: &[u8], ends: &str) -> usize {
+    let disk = cluster.disk(id);
+    let mut hit = files_with(disk, pattern);
+    hit.retain(|(name, _)| name.ends_with(ends));
+    hit.iter().for_each(|(name, at)| disk.flip_bit(name, at + 3, 2));
+    hit.len()
 }
 
 #[tokio::test(start_paused = true)]
@@ -106,10 +78,10 @@ async fn a_value_that_rots_is_brought_back_by_the_others() {
     write(&cluster).await;
     let id = cluster.leader().await;
     let store = cluster.store(id);
-    assert_eq!(rot(&cluster, id, value(7).as_bytes(), ".seg").len(), 1);
+    assert_eq!(rot(&cluster, id, value(7).as_bytes(), ".seg"), 1);
     let error = read(store, 7).await.expect_err("it is never served");
     assert!(error.to_string().contains("corrupt data in"), "{error}");
-    healed(store, async |store| read(store, 7).await.is_ok_and(|found| found == value(7))).await;
+    poll(20, 10, async || read(store, 7).await, |found| *found == Ok(value(7))).await.expect("it is healed");
     assert!(store.metrics().mended > 0);
     // All log entries are readable again too.
     let log = store.engine().log();
@@ -128,10 +100,10 @@ async fn a_follower_gets_an_entry_that_was_corrupt_on_the_leader() {
     let [leader, follower, _] = cluster.roles().await;
     cluster.kill(follower).await;
     write(&cluster).await;
-    assert_eq!(rot(&cluster, leader, value(7).as_bytes(), ".seg").len(), 1);
+    assert_eq!(rot(&cluster, leader, value(7).as_bytes(), ".seg"), 1);
     let warnings = warnings_of(async {
         cluster.open(follower).await;
-        healed(cluster.store(follower), async |store| store.revision() > 300).await;
+        poll(20, 10, async || cluster.store(follower).revision(), |revision| *revision > 300).await;
     })
     .await;
     assert_eq!(read(cluster.store(follower), 7).await, Ok(value(7)));
@@ -161,9 +133,9 @@ async fn a_value_in_a_run_is_brought_back_too() {
         |value: &Option<Value>| matches!(value, Some(Value::Pointer(at)) if at.file.as_run().is_some());
     let moved = keys.iter().find(|key| is_in_run(&key.value)).expect("some values have moved");
     let n: usize = String::from_utf8_lossy(&moved.key[1..]).parse().expect("a number");
-    assert_eq!(rot(&cluster, id, value(n).as_bytes(), ".run").len(), 1);
+    assert_eq!(rot(&cluster, id, value(n).as_bytes(), ".run"), 1);
     read(store, n).await.expect_err("it is never served");
-    healed(store, async |store| read(store, n).await.is_ok_and(|found| found == value(n))).await;
+    poll(20, 10, async || read(store, n).await, |found| *found == Ok(value(n))).await.expect("it is healed");
 }
 
 #[tokio::test(start_paused = true)]
@@ -172,12 +144,8 @@ async fn a_corrupt_table_is_rebuilt_while_another_member_is_down() {
     write(&cluster).await;
     let id = cluster.leader().await % 3 + 1;
     let other = id % 3 + 1;
-    let table = |cluster: &Cluster| {
-        let disk = &cluster.disks[usize::try_from(id - 1).expect("small")];
-        let names = engine::disk::Disk::list(disk).expect("names");
-        names.into_iter().rfind(|name| name.ends_with(".tab")).expect("a table")
-    };
-    let name = table(&cluster);
+    let names = cluster.disk(id).list().expect("names");
+    let name = names.into_iter().rfind(|name| name.ends_with(".tab")).expect("a table");
     assert_eq!(cluster.store(id).engine().place_of(&name), Place::Table);
     let damage = |reason: &str| Damage::new(name.clone(), 100, reason.to_owned());
     cluster.kill(other).await;
@@ -193,7 +161,6 @@ async fn a_corrupt_table_is_rebuilt_while_another_member_is_down() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_identity_is_rewritten_before_a_rebuild() {
-    use engine::disk::Disk as _;
     let mut cluster = Cluster::start(3).await;
     write(&cluster).await;
     cluster.kill(1).await;
@@ -214,15 +181,15 @@ async fn a_store_that_cannot_be_opened_is_rebuilt_without_a_leader() {
     write(&cluster).await;
     let id = cluster.leader().await;
     cluster.kill(id).await;
-    let disk = cluster.disks[usize::try_from(id - 1).expect("small")].clone();
-    let names = engine::disk::Disk::list(&disk).expect("names");
+    let disk = cluster.disk(id).clone();
+    let names = disk.list().expect("names");
     let table = names.into_iter().find(|name| name.ends_with(".tab")).expect("a table");
     let end = disk.file_bytes(&table).expect("there").len() as u64;
     disk.flip_bit(&table, end - 5, 1);
     let reason = engine::Engine::open(std::sync::Arc::new(disk), small()).expect_err("it is damaged");
     let other = id % 3 + 1;
     cluster.kill(other).await;
-    assert_eq!(raft::mark_corrupt(&cluster.disks[id as usize - 1], &reason), Ok(true));
+    assert_eq!(raft::mark_corrupt(cluster.disk(id), &reason), Ok(true));
     cluster.join_and_serve(id).await;
     assert_eq!(read(cluster.store(id), 299).await.as_deref(), Ok(&*value(299)));
 }

@@ -85,9 +85,7 @@ async fn a_watcher_that_a_compaction_overtakes_is_told_all_or_that_it_ended() {
 async fn thousands_of_watchers_of_a_compacted_revision_end_once() {
     const WATCHERS: i64 = 3000;
     let server = Server::open(&MemoryDisk::new()).await;
-    for _ in 0..10 {
-        server.put("a", "v").await;
-    }
+    server.fill(["a"; 10], "v").await;
     server.store.compact(9).await.expect("compact");
     let mut stream = server.store.watch_stream();
     for _ in 0..WATCHERS {
@@ -117,12 +115,9 @@ async fn keys_belong_to_their_last_lease_after_crashes() {
     for id in [1, 2, -3] {
         server.grant(id, 1000).await;
     }
-    let attach = |key: &str, lease| server.store.put(Put { lease, ..put(key, "v") });
-    for key in ["detached", "moved", "anew", "kept", "deleted"] {
-        attach(key, 1).await.expect("put");
-    }
+    server.attach(["detached", "moved", "anew", "kept", "deleted"], "v", 1).await;
     server.put("detached", "v").await;
-    attach("moved", 2).await.expect("put");
+    server.attach(["moved"], "v", 2).await;
     server.delete("anew").await;
     server.put("anew", "v").await;
     let kept = Put { ignore_lease: true, ..put("kept", "later") };

@@ -5,7 +5,7 @@ use raft::request::{DeleteRange, Range, SortOrder, SortTarget, TxnOp};
 
 use crate::compression::compressing;
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, delete, next, range, txn, watch};
+use crate::harness::{bytes, delete, next, range, txn, watch, watching};
 
 /// Four values fit into the smallest limit, 64 MiB.
 const VALUE_BYTES: usize = 15 << 20;
@@ -49,9 +49,7 @@ async fn a_response_that_exceeds_the_quota_is_streamed_or_rejected_without_effec
     }
     assert_eq!(store.revision(), revision);
 
-    let mut stream = store.watch_stream();
-    stream.create(raft::WatchCreate { prev_kv: true, ..watch("m", "n", 0) });
-    next(&mut stream).await;
+    let mut stream = watching(store, raft::WatchCreate { prev_kv: true, ..watch("m", "n", 0) }).await;
     assert_eq!(store.delete_range(delete("m", "n")).await.unwrap().answer.deleted, 4);
     let response = next(&mut stream).await;
     let (mut chunks, mut rest) = (vec![response.events.iter().collect()], response.rest.unwrap());

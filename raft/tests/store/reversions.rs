@@ -6,10 +6,10 @@ use std::time::Duration;
 use engine::disk::MemoryDisk;
 use raft::Error;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{put, range};
+use crate::harness::{poll, put, range};
 
 /// Virtual time for a few heartbeats, and for no election.
 const HEARTBEATS: Duration = Duration::from_millis(300);
@@ -52,15 +52,8 @@ async fn restore(cluster: &mut Cluster, id: u64, copies: &[MemoryDisk]) {
 /// Cuts `leader` off until the others have elected another. Returns that one and its follower.
 async fn depose(cluster: &Cluster, leader: u64, [a, b]: [u64; 2]) -> (u64, u64) {
     cluster.network.cut(leader, true);
-    let elected = async {
-        loop {
-            match cluster.store(a).leader() {
-                Some(new) if new != leader => return (new, if new == a { b } else { a }),
-                _ => sleep(GAP).await,
-            }
-        }
-    };
-    timeout(Duration::from_secs(30), elected).await.expect("an election")
+    let new = poll(30, 2, async || cluster.store(a).leader().unwrap_or(leader), |new| *new != leader).await;
+    (new, if new == a { b } else { a })
 }
 
 /// Starts a linearizable read, which returns its revision.

@@ -24,6 +24,16 @@ async fn write_for(cluster: &Cluster, id: u64, seconds: u32) -> Duration {
     took
 }
 
+/// Kills `leader` or has it hand over, and waits until member `through` can write.
+async fn fail_over(cluster: &mut Cluster, leader: u64, is_killed: bool, through: u64) {
+    if is_killed {
+        cluster.kill(leader).await;
+    } else {
+        cluster.store(leader).hand_over().await;
+    }
+    while cluster.store(through).put(put("k", "v")).await.is_err() {}
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_slow_leader_hands_over_once() {
     for slow in [1, 2] {
@@ -70,20 +80,12 @@ async fn a_leader_is_elected_though_syncs_outlast_the_election_timeout() {
     let sync_time = 25 * SLOW;
     for (fast_followers, is_killed) in [(0, false), (0, true), (1, true)] {
         let mut cluster = Cluster::start(3).await;
-        let leader = cluster.leader().await;
-        let members = [0, 1, 2].map(|rank| (leader - 1 + rank) % 3 + 1);
+        let members @ [leader, ..] = cluster.roles::<3>().await;
         write_for(&cluster, leader, 1).await;
         for id in &members[..3 - fast_followers] {
             cluster.server(*id).sync_time.send_replace(sync_time);
         }
-        let failover = async {
-            if is_killed {
-                cluster.kill(leader).await;
-            } else {
-                cluster.store(leader).hand_over().await;
-            }
-            while cluster.store(members[1]).put(put("k", "v")).await.is_err() {}
-        };
+        let failover = fail_over(&mut cluster, leader, is_killed, members[1]);
         // The limit allows a sync each for four votes, the leader's first entry, its fence and the put; and
         // as much again for split votes.
         let is_elected = timeout(14 * sync_time, failover).await.is_ok();
@@ -131,14 +133,7 @@ async fn a_slow_follower_delays_no_failover_or_transfer() {
         // It catches up, so that its log is as long as any.
         sleep(SECOND).await;
         let limit = if is_killed { SECOND + SLOW } else { SLOW };
-        let failover = async {
-            if is_killed {
-                cluster.kill(leader).await;
-            } else {
-                cluster.store(leader).hand_over().await;
-            }
-            while cluster.store(other).put(put("k", "v")).await.is_err() {}
-        };
+        let failover = fail_over(&mut cluster, leader, is_killed, other);
         assert!(timeout(limit, failover).await.is_ok(), "follower {rank}, killed: {is_killed}");
         assert_ne!(cluster.leader().await, slow);
     }
@@ -209,8 +204,7 @@ async fn a_group_returns_to_its_preferred_leader_soon_after_one_stall_but_not_af
 #[tokio::test(start_paused = true)]
 async fn a_slow_leader_hands_over_to_members_that_have_stalled_before() {
     let cluster = Cluster::start(3).await;
-    let first = cluster.leader().await;
-    let others = [first % 3 + 1, (first + 1) % 3 + 1];
+    let [first, others @ ..] = cluster.roles::<3>().await;
     // The second stall of each starts a long cooldown.
     for id in [others, others].concat() {
         let leader = cluster.leader().await;

@@ -35,7 +35,7 @@ async fn check(server: &Server, last: u32) {
 #[tokio::test(start_paused = true)]
 async fn a_small_quota_comes_free_by_a_compaction_and_the_alarm_ends_by_itself() {
     let small_quota = StoreConfig { quota_bytes: 100_000, ..config() };
-    let server = Server::open_with(&MemoryDisk::new(), small(), small_quota).await;
+    let server = Server::configured(small_quota).await;
     let mut last = 0;
     for round in 0..5 {
         last = fill(&server, last + 1).await;
@@ -55,7 +55,7 @@ async fn the_leader_of_every_group_enforces_the_quota() {
     for (key, group) in [("a", 0), ("b", 1)] {
         let mut config = StoreConfig { quota_bytes: 100_000, ..config() };
         config.identity.origin.division = three();
-        let server = Server::open_with(&MemoryDisk::new(), small(), config).await;
+        let server = Server::configured(config).await;
         server.put(key, "fits").await;
         let rejected = server.store.put(put(key, &"x".repeat(100_000))).await;
         assert_eq!(rejected.map(drop), Err(Error::NoSpace), "group {group}");
@@ -182,7 +182,7 @@ async fn puts_wait_for_an_overdue_flush_until_the_request_timeout() {
 #[tokio::test(start_paused = true)]
 async fn the_alarm_stays_until_there_has_been_room_for_some_seconds() {
     let small_quota = StoreConfig { quota_bytes: 100_000, ..config() };
-    let server = Server::open_with(&MemoryDisk::new(), small(), small_quota).await;
+    let server = Server::configured(small_quota).await;
     fill(&server, 1).await;
     for second in 0..20 {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -201,7 +201,7 @@ const HEARTBEAT: &str = "/registry/leases/kube-node-lease/n1";
 /// A store with a quota of 100 kB, under its alarm.
 async fn full(clears_alarms: bool) -> Server {
     let config = StoreConfig { quota_bytes: 100_000, clears_alarms, ..config() };
-    let server = Server::open_with(&MemoryDisk::new(), small(), config).await;
+    let server = Server::configured(config).await;
     fill(&server, 1).await;
     server
 }

@@ -52,8 +52,7 @@ async fn follows(cluster: &Cluster, standby: u64) {
 /// Writes and compacts 160 kB in each of 24 rounds. No put may take as long as a round trip to the standby, no
 /// leader may change, and the voters' disks must stay flat.
 async fn voters_are_unaffected(cluster: &Cluster) {
-    let terms = || Vec::from_iter(cluster.store(1).groups().expect("known").iter().map(|group| group.term));
-    let (terms_before, mut most_bytes) = (terms(), [0; 2]);
+    let (terms_before, mut most_bytes) = (cluster.terms(1), [0; 2]);
     for round in 0..24 {
         for n in 0..10 {
             let began = Instant::now();
@@ -67,7 +66,7 @@ async fn voters_are_unaffected(cluster: &Cluster) {
         }
     }
     assert!(most_bytes[1] <= most_bytes[0] + 2 * KEPT_BYTES, "after 1.9 MB more: {most_bytes:?}");
-    assert_eq!((terms(), cluster.store(1).alarms()), (terms_before, Vec::new()));
+    assert_eq!((cluster.terms(1), cluster.store(1).alarms()), (terms_before, Vec::new()));
 }
 
 /// Replaces the store of a standby that finds itself too far behind, as the server does.
@@ -125,8 +124,7 @@ async fn a_full_standby_raises_no_alarm() {
 #[tokio::test(start_paused = true)]
 async fn a_standby_that_one_voter_cannot_reach_moves_no_leader() {
     let (cluster, standby) = with_standby().await;
-    cluster.network.hold(2, standby, true);
-    cluster.network.hold(standby, 2, true);
+    cluster.network.separate(2, &[standby], true);
     voters_are_unaffected(&cluster).await;
 }
 

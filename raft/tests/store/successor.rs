@@ -18,7 +18,7 @@ pub(crate) async fn recover(
     room: u64,
 ) -> raft::Result<Server> {
     let crash = |id: &u64| {
-        let disk: Arc<dyn Disk> = Arc::new(cluster.disks[*id as usize - 1].crash(1));
+        let disk: Arc<dyn Disk> = Arc::new(cluster.disk(*id).crash(1));
         (id.to_string(), disk)
     };
     let (old, new) = (crash(&members[0]).1, MemoryDisk::new());

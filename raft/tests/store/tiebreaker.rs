@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::division::three;
+use crate::harness::poll;
 
 const FAR: u64 = 3;
 /// Several of the tiebreaker's election timeouts, in virtual time.
@@ -72,11 +73,7 @@ async fn the_tiebreaker_leads_until_another_member_has_the_log() {
     cluster.kill(1).await;
     cluster.open(2).await;
     // Member 2 lacks entries, so only the tiebreaker can be elected.
-    let end = Instant::now() + SETTLING;
-    while leaders(&cluster, FAR)[0].0 != FAR {
-        assert!(Instant::now() < end, "{:?}", leaders(&cluster, FAR));
-        sleep(Duration::from_millis(50)).await;
-    }
+    poll(SETTLING.as_secs(), 50, async || cluster.leaders(FAR), |leaders| leaders[0] == FAR).await;
     assert_eq!(settled(&cluster).await, [2, 2, 2]);
 }
 

@@ -165,11 +165,8 @@ async fn a_learner_that_has_missed_its_promotion_still_votes() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_stepped_down_returns_without_an_election() {
     let cluster = Cluster::start(5).await;
-    let old = cluster.leader().await;
-    let (near, far) = (old % 5 + 1, [1, 2, 3].map(|n| (old + n) % 5 + 1));
-    let hold = |is_held| {
-        far.iter().for_each(|far| [old, near].iter().for_each(|id| cluster.network.hold(*id, *far, is_held)))
-    };
+    let [old, near, far @ ..] = cluster.roles::<5>().await;
+    let hold = |is_held| cluster.network.hold_all(&[old, near], &far, is_held);
     hold(true);
     assert_serves(&cluster, &far, 3).await;
     for _ in 0..20 {

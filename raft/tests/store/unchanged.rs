@@ -9,13 +9,13 @@ use raft::{Error, Result, Store};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::division::settled;
-use crate::harness::{Server, bytes, compare, config, delete, put, txn};
+use crate::harness::{Server, bytes, compare, config, delete, put, puts, txn};
 use crate::sets::{move_range, six};
 
 /// Puts `keys` if `range` is unchanged since `revision`.
 fn request(range: [&str; 2], revision: i64, keys: &[&str]) -> Txn {
     let unchanged = Compare::unchanged_since(bytes(range[0]), bytes(range[1]), revision);
-    txn(vec![unchanged], keys.iter().map(|key| TxnOp::Put(put(key, ""))).collect(), vec![])
+    Txn { compare: vec![unchanged], ..puts(keys, "") }
 }
 
 async fn holds(store: &Store, range: [&str; 2], revision: i64, keys: &[&str]) -> Result<bool> {
@@ -127,8 +127,8 @@ async fn a_range_may_have_more_keys_than_a_transaction_may_read() {
     let server = Server::open_with(&MemoryDisk::new(), engine::Options::default(), config()).await;
     let mut revision = 0;
     for first in (0..100_100).step_by(100) {
-        let puts = (first..first + 100).map(|number| TxnOp::Put(put(&format!("k{number:06}"), "")));
-        revision = server.store.txn(txn(vec![], puts.collect(), vec![])).await.expect("written").revision;
+        let keys = (first..first + 100).map(|number| format!("k{number:06}"));
+        revision = server.store.txn(puts(keys, "")).await.expect("written").revision;
     }
     assert_eq!(holds(&server.store, ["k", "l"], revision, &["a"]).await, Ok(true));
     assert_eq!(holds(&server.store, ["k", "l"], revision, &["a"]).await, Ok(true), "after another write");
@@ -149,8 +149,8 @@ async fn a_range_may_have_more_keys_than_a_transaction_may_read() {
 async fn only_a_comparison_of_each_key_is_long_in_every_set() {
     let cluster = six().await;
     for first in (0..300).step_by(100) {
-        let puts = (first..first + 100).map(|number| TxnOp::Put(put(&format!("x{number:03}"), "")));
-        cluster.store(1).txn(txn(vec![], puts.collect(), vec![])).await.expect("written");
+        let keys = (first..first + 100).map(|number| format!("x{number:03}"));
+        cluster.store(1).txn(puts(keys, "")).await.expect("written");
     }
     let each_key = |end| Compare {
         range_end: bytes(end),

@@ -12,7 +12,7 @@ use raft::{
 };
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{Server, config, small};
+use crate::harness::{Server, config, restored, small};
 
 const OLDEST: FormatVersion = FormatVersion::OLDEST;
 const NEWEST: FormatVersion = FormatVersion::NEWEST;
@@ -34,10 +34,6 @@ async fn restart(cluster: &mut Cluster, id: u64, max: FormatVersion) {
     cluster.serve(id).await;
 }
 
-fn disk(cluster: &Cluster, id: u64) -> &MemoryDisk {
-    &cluster.disks[usize::try_from(id - 1).expect("small")]
-}
-
 fn marked(disk: &MemoryDisk) -> FormatVersion {
     Identity::load(disk).expect("readable").map_or(OLDEST, |identity| identity.format_version())
 }
@@ -56,7 +52,7 @@ async fn settles_at(cluster: &Cluster, members: &[u64], version: FormatVersion, 
     for &id in members {
         assert_eq!(cluster.store(id).cluster_version(), version, "member {id}: {why}");
         assert_eq!(cluster.store(id).allows(NEWEST), version == NEWEST, "member {id}: {why}");
-        assert_eq!(marked(disk(cluster, id)), version, "directory of member {id}: {why}");
+        assert_eq!(marked(cluster.disk(id)), version, "directory of member {id}: {why}");
     }
 }
 
@@ -130,7 +126,7 @@ async fn an_older_member_cannot_join_a_raised_cluster() {
         assert!(error.contains("member 4 supports cluster versions up to 9"), "{error}");
         cluster.max_versions.clear();
         cluster.copy_to(new).await;
-        assert_eq!(marked(disk(&cluster, new)), NEWEST, "the copy is marked before it is opened");
+        assert_eq!(marked(cluster.disk(new)), NEWEST, "the copy is marked before it is opened");
         cluster.open(new).await;
         assert_eq!(cluster.store(new).cluster_version(), NEWEST);
         cluster.joined(new).await;
@@ -210,10 +206,7 @@ async fn a_raised_directory_is_rejected_below_its_version_and_restores_to_the_ol
     server.store.flush().await.unwrap();
     server.kill().await;
     let archive = Archive::open(Arc::new(disk), small()).unwrap();
-    let restored = MemoryDisk::new();
-    archive
-        .restore(2, Default::default(), (Arc::new(restored.clone()), small(), config().identity), &mut || ())
-        .unwrap();
+    let restored = restored(&archive, 2);
     let server = Server::open_with(&restored, small(), held()).await;
     assert_eq!((server.store.cluster_version(), marked(&restored)), (OLDEST, OLDEST));
     assert!(server.get("k", 0).await.is_some());
@@ -226,10 +219,10 @@ async fn an_old_directory_is_marked_at_its_start_and_a_majority_raises_the_versi
     for id in 1..=3 {
         let mut identity = serde_json::to_value(cluster.identity(id)).unwrap();
         identity["format"] = 2.into();
-        raft::sealed_json::store(disk(&cluster, id), "IDENTITY", &identity).unwrap();
+        raft::sealed_json::store(cluster.disk(id), "IDENTITY", &identity).unwrap();
     }
     cluster.open(1).await;
-    assert_eq!(marked(disk(&cluster, 1)), OLDEST, "before it has a quorum");
+    assert_eq!(marked(cluster.disk(1)), OLDEST, "before it has a quorum");
     assert_eq!(cluster.store(1).put(crate::harness::put("a", "v")).await.unwrap_err(), Error::NoLeader);
     assert!(!cluster.store(1).allows(OLDEST));
 
@@ -237,7 +230,7 @@ async fn an_old_directory_is_marked_at_its_start_and_a_majority_raises_the_versi
     cluster.joined(1).await;
     assert_eq!(cluster.store(1).cluster_version(), OLDEST, "it does not wait for member 3");
     let revision = cluster.server(1).put("z", "v").await;
-    assert_eq!(marked(disk(&cluster, 3)).number(), 2);
+    assert_eq!(marked(cluster.disk(3)).number(), 2);
     cluster.serve(3).await;
     settles_at(&cluster, &[1, 2, 3], OLDEST, "it has caught up").await;
     assert_eq!(cluster.server(3).get("z", 0).await.unwrap().mod_revision, revision);

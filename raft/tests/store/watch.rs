@@ -7,6 +7,7 @@ use engine::disk::MemoryDisk;
 use raft::request::TxnOp;
 use raft::{Budget, WatchCreate, WatchQuota, WatchStream};
 
+use crate::harness::division::told;
 use crate::harness::{Server, bytes, events, next, put, silent, txn, watch, watching};
 
 #[tokio::test(start_paused = true)]
@@ -56,9 +57,7 @@ async fn watches_beyond_the_quota_are_cancelled_until_others_end() {
 #[tokio::test(start_paused = true)]
 async fn a_transaction_is_one_answer_in_the_order_of_its_operations() {
     let server = Server::open(&MemoryDisk::new()).await;
-    let mut stream = server.store.watch_stream();
-    stream.create(watch("\0", "\0", 0));
-    next(&mut stream).await;
+    let mut stream = watching(&server.store, watch("\0", "\0", 0)).await;
     server
         .store
         .txn(txn(vec![], vec![TxnOp::Put(put("b", "1")), TxnOp::Put(put("a", "2"))], vec![]))
@@ -82,11 +81,7 @@ async fn the_past_is_watched_from_any_kept_revision_also_after_a_restart() {
             .filter(|n| n % 10 == 3 && n + 2 >= start)
             .map(|n| format!("put k3={n:0>100}@{}", n + 2))
             .collect();
-        let mut got = Vec::new();
-        while got.len() < want.len() {
-            got.extend(events(&next(&mut stream).await));
-        }
-        assert_eq!(got, want, "from {start}");
+        assert_eq!(told(&mut stream, want.len()).await, want, "from {start}");
         silent(&mut stream).await;
     }
 }
@@ -94,9 +89,7 @@ async fn the_past_is_watched_from_any_kept_revision_also_after_a_restart() {
 #[tokio::test(start_paused = true)]
 async fn a_compacted_start_is_told_after_the_creation() {
     let server = Server::open(&MemoryDisk::new()).await;
-    for n in 0..5 {
-        server.put("a", &n.to_string()).await;
-    }
+    server.count_up("a", 5).await;
     server.store.compact(4).await.expect("compact");
     let mut stream = server.store.watch_stream();
     stream.create(watch("a", "", 3));
@@ -123,14 +116,8 @@ async fn a_deletion_at_the_compaction_revision_is_still_delivered() {
     server.store.compact(deleted).await.expect("compact");
     server.kill().await;
     let server = Server::open(&disk).await;
-    let mut stream = server.store.watch_stream();
-    stream.create(watch("a", "", deleted));
-    next(&mut stream).await;
-    let mut got = Vec::new();
-    while got.len() < 2 {
-        got.extend(events(&next(&mut stream).await));
-    }
-    assert_eq!(got, ["del a@5", "put a=4@6"]);
+    let mut stream = watching(&server.store, watch("a", "", deleted)).await;
+    assert_eq!(told(&mut stream, 2).await, ["del a@5", "put a=4@6"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -215,9 +202,7 @@ async fn a_slow_reader_loses_nothing() {
     let server = Server::open(&MemoryDisk::new()).await;
     let mut stream = watching(&server.store, watch("a", "", 0)).await;
     let value = "v".repeat(100_000);
-    for _ in 0..200 {
-        server.put("a", &value).await;
-    }
+    server.fill(["a"; 200], &value).await;
     assert!(server.store.metrics().slow_watchers > 0, "20 MB do not wait in memory");
     let mut seen = 1;
     while seen < 201 {
@@ -236,10 +221,8 @@ async fn a_slow_reader_loses_nothing() {
 async fn history_is_read_on_only_once_what_was_read_is_on_its_way() {
     let answers = Budget::new(100_000);
     let config = raft::StoreConfig { answers: Arc::clone(&answers), ..crate::harness::config() };
-    let server = Server::open_with(&MemoryDisk::new(), crate::harness::small(), config).await;
-    for _ in 0..300 {
-        server.put("a", &"v".repeat(1000)).await;
-    }
+    let server = Server::configured(config).await;
+    server.fill(["a"; 300], &"v".repeat(1000)).await;
     let whole = answers.piece_bytes();
     let mut stream = watching(&server.store, watch("a", "", 2)).await;
     assert!(next(&mut stream).await.events.len() > 10, "a piece of history");
@@ -292,9 +275,7 @@ async fn previous_pairs_and_filters() {
 async fn a_watch_that_a_compaction_ends_is_promised_nothing_before() {
     let server = Server::open(&MemoryDisk::new()).await;
     let mut stream = watching(&server.store, WatchCreate { prev_kv: true, ..watch("a", "", 0) }).await;
-    for _ in 0..5 {
-        server.put("a", "v").await;
-    }
+    server.fill(["a"; 5], "v").await;
     tokio::time::sleep(Duration::from_millis(1)).await;
     stream.progress();
     server.store.compact(6).await.expect("compact");
@@ -315,9 +296,7 @@ async fn a_compaction_that_overtakes_previous_pairs_ends_the_watch() {
     server.put("a", "2").await;
     let deleted = server.delete("a").await;
     server.store.compact(deleted).await.expect("compact");
-    let mut stream = server.store.watch_stream();
-    stream.create(WatchCreate { prev_kv: true, ..watch("a", "", deleted) });
-    next(&mut stream).await;
+    let mut stream = watching(&server.store, WatchCreate { prev_kv: true, ..watch("a", "", deleted) }).await;
     let first = next(&mut stream).await;
     assert_eq!(events(&first), ["del a@4"]);
     assert!(first.events.iter().all(|event| event.prev_kv.is_none()), "it was gone before the watch began");
@@ -375,8 +354,8 @@ async fn a_reader_that_stands_still_for_long_loses_nothing() {
         }
     }
     let mut seen = [(1, 0), (2, 1), (3, 1)].map(|(id, last)| (id, last, if id == 3 { 1 } else { 2 }));
-    let mut told = 0;
-    while told < 600 * 2 {
+    let mut received = 0;
+    while received < 600 * 2 {
         let answer = next(&mut stream).await;
         if answer.watch_id == -1 {
             for (id, last, step) in &seen {
@@ -387,7 +366,7 @@ async fn a_reader_that_stands_still_for_long_loses_nothing() {
             let (id, last, step) = &mut seen[answer.watch_id as usize - 1];
             *last += *step;
             assert_eq!(event.kv.mod_revision, *last, "watcher {id}: in order, each once");
-            told += 1;
+            received += 1;
         }
     }
     let progress = next(&mut stream).await;
@@ -401,14 +380,10 @@ async fn a_reader_that_stands_still_for_long_loses_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_resumes_after_each_header_misses_nothing() {
     let server = Server::open(&MemoryDisk::new()).await;
-    for _ in 0..40 {
-        server.put("a", &"v".repeat(4000)).await;
-    }
+    server.fill(["a"; 40], &"v".repeat(4000)).await;
     let (mut from, mut revisions) = (2, Vec::new());
     while from <= 41 {
-        let mut stream = server.store.watch_stream();
-        stream.create(watch("a", "", from));
-        next(&mut stream).await;
+        let mut stream = watching(&server.store, watch("a", "", from)).await;
         let response = next(&mut stream).await;
         revisions.extend(response.events.iter().map(|event| event.kv.mod_revision));
         from = response.revision + 1;

@@ -1,17 +1,16 @@
 //! Work on thousands of watches is done in steps, between which other tasks run.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use engine::disk::MemoryDisk;
 use futures_util::FutureExt as _;
 use raft::policy::Class;
-use raft::request::TxnOp;
 use raft::{WatchCreate, WatchStream};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-use crate::harness::{Server, config, events, next, put, range, silent, small, txn, watch};
+use crate::harness::{Server, config, events, next, puts, range, silent, watch};
+use crate::listings::in_steps;
 
 const STEP: u64 = 1024;
 const WATCHES: u64 = 3 * STEP;
@@ -27,13 +26,9 @@ async fn live(server: &Server, count: u64, create: impl Fn(u64) -> WatchCreate) 
 }
 
 /// The output of `future`, and how often it was pending.
-async fn with_yields<T>(future: impl Future<Output = T>) -> (T, u64) {
-    let (mut future, mut polls) = (pin!(future), 0);
-    let output = std::future::poll_fn(|context| {
-        polls += 1;
-        future.as_mut().poll(context)
-    });
-    (output.await, polls - 1)
+async fn with_yields<T>(future: impl Future<Output = T>) -> (T, usize) {
+    let (output, polls) = in_steps(future).await;
+    (output, polls - 1)
 }
 
 #[tokio::test(start_paused = true)]
@@ -138,12 +133,7 @@ async fn a_closed_stream_is_freed_in_steps() {
 
 #[tokio::test(start_paused = true)]
 async fn periodic_progress_visits_each_watch_once_in_steps() {
-    let server = Server::open_with(
-        &MemoryDisk::new(),
-        small(),
-        raft::StoreConfig { progress_interval_ms: 100, ..config() },
-    )
-    .await;
+    let server = Server::configured(raft::StoreConfig { progress_interval_ms: 100, ..config() }).await;
     let notified = [STEP - 1, STEP, WATCHES - 1];
     let create = |id| WatchCreate { progress_notify: notified.contains(&id), ..watch("a", "", 0) };
     let mut stream = live(&server, WATCHES, create).await;
@@ -181,8 +171,7 @@ async fn the_hub_yields_between_batches_for_many_watches() {
     let mut stream = live(&server, watches, |_| watch("k0", "", 0)).await;
     // The hub rests after the first batch. The others are too large to be joined.
     for _ in 0..5 {
-        let puts = (0..40).map(|n| TxnOp::Put(put(&format!("k{n}"), "v"))).collect();
-        server.store.txn(txn(vec![], puts, vec![])).await.expect("txn");
+        server.store.txn(puts((0..40).map(|n| format!("k{n}")), "v")).await.expect("txn");
     }
     assert_eq!(server.store.metrics().events, watches, "four batches wait");
     stream.progress();
@@ -222,9 +211,7 @@ async fn a_live_watcher_that_falls_behind_does_not_queue_with_lists() {
     const PUTS: usize = 200;
     let server = Server::open(&MemoryDisk::new()).await;
     let mut slipped = live(&server, 1, |_| watch("a", "", 0)).await;
-    for _ in 0..PUTS {
-        server.put("a", &"v".repeat(30_000)).await;
-    }
+    server.fill(["a"; PUTS], &"v".repeat(30_000)).await;
     assert_eq!(server.store.metrics().slow_watchers, 1);
     let mut lists = tokio::task::JoinSet::new();
     for _ in 0..100 {

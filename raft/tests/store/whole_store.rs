@@ -18,7 +18,7 @@ use crate::harness::cluster::{Cluster, slot};
 use crate::harness::cold_disk::ColdDisk;
 use crate::harness::division::three;
 use crate::harness::logs::lines_of;
-use crate::harness::{Server, bytes, config, delete, range, small, txn};
+use crate::harness::{Server, bytes, config, delete, files_with, range, small, txn};
 use crate::sets::until;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -112,9 +112,7 @@ async fn keys(store: &Store) -> Vec<KeyValue> {
 }
 
 fn has_secret(disk: &MemoryDisk) -> bool {
-    let has =
-        |name: String| memchr::memmem::find(&disk.file_bytes(&name).expect("it succeeds"), SECRET).is_some();
-    disk.list().expect("it succeeds").into_iter().any(has)
+    !files_with(disk, SECRET).is_empty()
 }
 
 /// Starts the member `id` on its copy, and compares it with member `source`.
@@ -199,9 +197,7 @@ async fn a_copy_continues_after_a_broken_link() {
         slow_down(&cluster);
         let set_broken = |is_broken| match is_refused {
             true => cluster.network.cut(new, is_broken),
-            false => {
-                [(1, new), (new, 1)].into_iter().for_each(|(a, b)| cluster.network.hold(a, b, is_broken))
-            }
+            false => cluster.network.separate(1, &[new], is_broken),
         };
         let breaks = async {
             // The second is longer than an ordinary hold, and a compaction passes meanwhile.

@@ -13,7 +13,7 @@ use raft::{
 
 use super::cold_disk::ColdDisk;
 use super::network::Network;
-use super::{Server, config, small, wait_while};
+use super::{Server, bytes, config, poll, small, wait_while};
 
 /// A member that has not started.
 pub(crate) fn member(id: u64) -> Member {
@@ -237,9 +237,8 @@ impl Cluster {
     }
 
     pub(crate) async fn try_copy_to(&self, id: u64) -> raft::Result<()> {
-        let at = slot(id);
         let identity = self.identity(id);
-        let disk = Arc::new(self.disks[at].clone());
+        let disk = Arc::new(self.disk(id).clone());
         raft::Rebuild::open(disk, self.options.clone(), &identity, self.dialer(id), 1000, &[])
             .await?
             .run()
@@ -254,21 +253,31 @@ impl Cluster {
         assert!(needs_one, "member {id} is told: {ended:?}");
         let store = self.store(id).clone();
         self.kill(id).await;
-        let at = slot(id);
-        store.give_up(&self.disks[at]).expect("marked");
+        store.give_up(self.disk(id)).expect("marked");
+    }
+
+    /// Makes a member's data differ from its peers', by a key that no log has.
+    pub(crate) fn diverge(&self, id: u64, key: &str) {
+        let engine = self.store(id).engine();
+        let main = engine.revision();
+        let ghost = engine::Write {
+            space: engine::Space::Kv,
+            key: bytes(key),
+            revision: engine::Revision { main, sub: 9 },
+            create: main,
+            version: 1,
+            lease: 0,
+            weight: 1,
+            value: Some(engine::Value::Inline(bytes("boo"))),
+        };
+        engine.apply(&[ghost], main);
     }
 
     /// Waits until each of `voters` sees exactly this set of voters.
     pub(crate) async fn decided_by(&self, voters: &[u64]) {
         let voters: BTreeSet<u64> = voters.iter().copied().collect();
-        for _ in 0..2_000 {
-            if voters.iter().all(|id| self.store(*id).voters() == voters) {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        let seen: Vec<_> = voters.iter().map(|id| (id, self.store(*id).voters())).collect();
-        panic!("{voters:?} should decide: {seen:?}");
+        let seen = async || Vec::from_iter(voters.iter().map(|id| self.store(*id).voters()));
+        poll(20, 10, seen, |seen| seen.iter().all(|seen| *seen == voters)).await;
     }
 
     /// Erases the data of a stopped member.
@@ -305,6 +314,11 @@ impl Cluster {
         wait_while(Duration::from_millis(20), || leader() != to).await;
     }
 
+    /// The leaders of all groups, as member `at` knows them.
+    pub(crate) fn leaders(&self, at: u64) -> Vec<u64> {
+        self.store(at).groups().expect("they are known").iter().map(|group| group.leader).collect()
+    }
+
     /// The terms of all groups, as member `at` knows them.
     pub(crate) fn terms(&self, at: u64) -> Vec<u64> {
         self.store(at).groups().expect("they are known").iter().map(|group| group.term).collect()
@@ -314,6 +328,10 @@ impl Cluster {
     pub(crate) async fn roles<const N: usize>(&self) -> [u64; N] {
         let leader = self.leader().await;
         std::array::from_fn(|rank| (leader - 1 + rank as u64) % N as u64 + 1)
+    }
+
+    pub(crate) fn disk(&self, id: u64) -> &MemoryDisk {
+        &self.disks[slot(id)]
     }
 
     pub(crate) fn server(&self, id: u64) -> &Server {
@@ -326,19 +344,15 @@ impl Cluster {
 
     /// Waits until a running member considers itself the leader, and returns its id.
     pub(crate) async fn leader(&self) -> u64 {
-        for _ in 0..2_000 {
+        let leading = async || {
             let up = self.servers.iter().flatten();
-            let leading = up.map(|server| server.store.status().leader).find(|leader| {
+            up.map(|server| server.store.status().leader).find(|leader| {
                 *leader > 0
-                    && self.servers[usize::try_from(leader - 1).expect("small")]
+                    && self.servers[slot(*leader)]
                         .as_ref()
                         .is_some_and(|server| server.store.status().leader == *leader)
-            });
-            if let Some(leader) = leading {
-                return leader;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        panic!("no leader in 20 s");
+            })
+        };
+        poll(20, 10, leading, Option::is_some).await.expect("a leader")
     }
 }

@@ -1,14 +1,12 @@
 //! Helpers for clusters whose keyspace is divided among three raft groups.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use engine::disk::MemoryDisk;
 use raft::request::RangeChange;
 use raft::{Division, WatchCreate, WatchStream};
 
 use super::cluster::Cluster;
-use super::{Server, bytes, config, events, next, small};
+use super::{Server, bytes, config, events, next, poll, small};
 
 /// Keys below `b` and from `d` on are the home group's, `b...` group 1's, `c...` group 2's.
 pub(crate) fn three() -> Division {
@@ -36,19 +34,20 @@ pub(crate) async fn settled() -> Cluster {
 
 /// Waits until member `g + 1` leads each group `g`. The home group is group 0.
 pub(crate) async fn spread(cluster: &Cluster) {
-    for _ in 0..1_000 {
-        let groups = cluster.store(1).groups().expect("they are known");
-        let leaders: Vec<u64> = groups.iter().map(|group| group.leader).collect();
-        if leaders == [1, 2, 3] {
-            return;
-        }
+    until_led_by(cluster, &[1, 2, 3]).await;
+}
+
+/// Moves the home group to member 1, and waits until the groups have these leaders.
+pub(crate) async fn until_led_by(cluster: &Cluster, want: &[u64]) {
+    let leaders = async || {
+        let leaders = cluster.leaders(1);
         if leaders[0] > 1 {
-            // The next iteration retries a failed transfer.
+            // The next call retries a failed transfer.
             let _ = cluster.store(leaders[0]).move_leader(1).await;
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    panic!("{:?}", cluster.store(1).groups());
+        leaders
+    };
+    poll(20, 20, leaders, |leaders| leaders == want).await;
 }
 
 pub(crate) fn watch_all(server: &Server, start_revision: i64) -> WatchStream {

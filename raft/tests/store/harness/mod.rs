@@ -1,11 +1,13 @@
 //! A store on a memory disk, its log written by a task.
 
+pub(crate) mod auth;
 pub(crate) mod cluster;
 pub(crate) mod cold_disk;
 pub(crate) mod division;
 pub(crate) mod logs;
 pub(crate) mod network;
 
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -95,6 +97,11 @@ impl Drop for Server {
 impl Server {
     pub(crate) async fn open(disk: &MemoryDisk) -> Server {
         Server::open_with(disk, small(), config()).await
+    }
+
+    /// Opens a store on a new disk.
+    pub(crate) async fn configured(config: StoreConfig) -> Server {
+        Server::open_with(&MemoryDisk::new(), small(), config).await
     }
 
     pub(crate) async fn open_with(disk: &MemoryDisk, options: Options, config: StoreConfig) -> Server {
@@ -197,6 +204,25 @@ impl Server {
         }
     }
 
+    /// Puts the numbers below `end` under `key` in turn.
+    pub(crate) async fn count_up(&self, key: &str, end: u32) {
+        for number in 0..end {
+            self.put(key, &number.to_string()).await;
+        }
+    }
+
+    /// Puts `value` under each of `keys` in turn, attached to `lease`.
+    pub(crate) async fn attach(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<str>>,
+        value: &str,
+        lease: i64,
+    ) {
+        for key in keys {
+            self.store.put(Put { lease, ..put(key.as_ref(), value) }).await.expect("attached");
+        }
+    }
+
     pub(crate) async fn delete(&self, key: &str) -> i64 {
         self.store.delete_range(delete(key, "")).await.expect("delete").revision
     }
@@ -245,6 +271,48 @@ pub(crate) fn compare(key: &str, result: CompareResult, target: CompareTarget) -
 
 pub(crate) fn txn(compare: Vec<Compare>, success: Vec<TxnOp>, failure: Vec<TxnOp>) -> Txn {
     Txn { compare, success, failure }
+}
+
+/// A transaction that puts `value` under each of `keys`.
+pub(crate) fn puts(keys: impl IntoIterator<Item = impl AsRef<str>>, value: &str) -> Txn {
+    txn(vec![], keys.into_iter().map(|key| TxnOp::Put(put(key.as_ref(), value))).collect(), vec![])
+}
+
+/// The files of `disk` that contain `pattern`, each with the offset of its first occurrence.
+pub(crate) fn files_with(disk: &MemoryDisk, pattern: impl AsRef<[u8]>) -> Vec<(String, u64)> {
+    let find = |name: String| {
+        let at = memchr::memmem::find(&disk.file_bytes(&name).expect("it is listed"), pattern.as_ref())?;
+        Some((name, at as u64))
+    };
+    disk.list().expect("names").into_iter().filter_map(find).collect()
+}
+
+/// Restores `revision` of an archive onto a new disk, for a single member.
+pub(crate) fn restored(archive: &raft::Archive, revision: i64) -> MemoryDisk {
+    let disk = MemoryDisk::new();
+    let target = (Arc::new(disk.clone()) as Arc<dyn Disk>, small(), config().identity);
+    archive.restore(revision, Default::default(), target, &mut || ()).expect("it is restored");
+    disk
+}
+
+/// Calls `read` every `pause_ms` until its result `is_wanted`, and returns that. Panics with the last result
+/// once the pauses add up to `limit_seconds`.
+pub(crate) async fn poll<T: Debug>(
+    limit_seconds: u64,
+    pause_ms: u64,
+    read: impl AsyncFn() -> T,
+    is_wanted: impl Fn(&T) -> bool,
+) -> T {
+    let mut pauses_left = limit_seconds * 1000 / pause_ms;
+    loop {
+        let found = read().await;
+        if is_wanted(&found) {
+            return found;
+        }
+        assert!(pauses_left > 0, "after {limit_seconds} s: {found:?}");
+        pauses_left -= 1;
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+    }
 }
 
 /// Checks `holds` every `pause` until it is false; panics after a minute.

@@ -114,6 +114,17 @@ impl Network {
         });
     }
 
+    /// Stalls or resumes the traffic from each of `from` to each of `to`.
+    pub(crate) fn hold_all(&self, from: &[u64], to: &[u64], hold: bool) {
+        from.iter().for_each(|from| to.iter().for_each(|to| self.hold(*from, *to, hold)));
+    }
+
+    /// Stalls or resumes the traffic between `one` and each of `others`, in both directions.
+    pub(crate) fn separate(&self, one: u64, others: &[u64], hold: bool) {
+        self.hold_all(&[one], others, hold);
+        self.hold_all(others, &[one], hold);
+    }
+
     /// Delays all bytes to and from a member. Between two such members, the longer delay applies.
     pub(crate) fn delay(&self, member: u64, one_way: Duration) {
         self.0.lock().delays.send_modify(|delays| _ = delays.insert(member, one_way));

@@ -10,12 +10,12 @@ use raft::{Archive, Division, Identity, Store};
 
 use super::{move_range, refusal, six};
 use crate::harness::cluster::Cluster;
-use crate::harness::{Server, bytes, config, put, small};
+use crate::harness::{Server, bytes, put, restored, small};
 
 /// Flushes a member, and returns a copy of its disk.
 async fn checkpoint(cluster: &Cluster, member: u64) -> MemoryDisk {
     cluster.store(member).flush().await.expect("flushed");
-    cluster.disks[member as usize - 1].crash(1)
+    cluster.disk(member).crash(1)
 }
 
 fn open(parts: &[&MemoryDisk]) -> raft::Result<Archive> {
@@ -72,11 +72,7 @@ async fn checkpoints_on_either_side_of_a_move_are_one_store() {
         let archive = open(&parts).expect(why);
         assert_eq!((archive.oldest(), archive.revision()), (oldest, 13), "{why}");
         assert_eq!(archive.keys(&KeyRange::all(), 13, 4).expect(why), wanted[..4], "{why}");
-        let disk = MemoryDisk::new();
-        archive
-            .restore(13, Default::default(), (Arc::new(disk.clone()), small(), config().identity), &mut || ())
-            .expect(why);
-        let single = Server::open(&disk).await;
+        let single = Server::open(&restored(&archive, 13)).await;
         assert_eq!(
             (&keys(&single.store, 9).await, &keys(&single.store, 0).await),
             (&earlier, &wanted),
@@ -145,8 +141,7 @@ async fn a_restore_into_other_sets_gives_each_its_keys_and_keeps_the_leases() {
     restored.kill(5).await;
     assert_eq!(restored.store(2).lease_revoke(7).await.expect("revoked").revision, 14);
     move_range(&restored, "c", 1).await;
-    restored.open(5).await;
-    restored.joined(5).await;
+    restored.serve(5).await;
     restored.store(5).lease_revoke(8).await.expect("revoked");
     let left: Vec<_> = keys(restored.store(5), 0).await.into_iter().map(|pair| pair.key).collect();
     assert_eq!(left, ["a", "x", "z"]);

@@ -7,11 +7,11 @@ use engine::Revision;
 use engine::disk::MemoryDisk;
 use raft::request::{Put, RangeChange, TxnOp};
 use raft::{Error, HistoryRead, PastChange, Store};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::division::to;
-use crate::harness::{Server, bytes, delete, put, txn};
+use crate::harness::{Server, bytes, delete, poll, put, txn};
 
 /// The groups of set 0 and set 1. At first they own the keys below `m`, and the others.
 const GROUPS: [u32; 2] = [1, 2];
@@ -66,12 +66,7 @@ impl Twins {
     async fn move_to(&self, key: &str, set: usize) {
         let store = self.cluster.store(1);
         store.range_change(to(key, GROUPS[set])).await.expect("the move is queued");
-        let moved = async {
-            while !store.sets().await.expect("the sets").answer.moves.is_empty() {
-                sleep(Duration::from_millis(10)).await;
-            }
-        };
-        timeout(Duration::from_secs(60), moved).await.expect("the move ends");
+        poll(60, 10, async || store.sets().await.expect("the sets").answer.moves, Vec::is_empty).await;
         let ranges = store.ranges().expect("the ranges");
         assert_eq!(
             ranges.iter().rfind(|range| range.start <= key).map(|range| range.group),

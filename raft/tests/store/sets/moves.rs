@@ -2,31 +2,27 @@
 
 use std::time::Duration;
 
+use raft::auth::Access;
 use raft::request::{Put, Range};
 use raft::sets::SetsStatus;
 use raft::{Error, Store};
 use tokio::time::{Instant, sleep};
 
-use super::six;
+use super::{refusal, six};
+use crate::harness::auth::{add_user, as_user, enable_auth};
 use crate::harness::cluster::Cluster;
 use crate::harness::division::to;
-use crate::harness::{bytes, put};
+use crate::harness::{bytes, poll, put};
 
 /// Waits until a member's status of the sets is as wanted.
 async fn until(store: &Store, is_wanted: impl Fn(&SetsStatus) -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while !is_wanted(&store.sets_without_figures().answer) {
-        assert!(Instant::now() < deadline, "{:?}", store.sets_without_figures());
-        sleep(Duration::from_millis(10)).await;
-    }
+    poll(120, 10, async || store.sets_without_figures().answer, is_wanted).await;
 }
 
 /// Writes keys with 1,000 bytes each.
 async fn fill(cluster: &Cluster, prefix: &str, count: usize, lease: i64) {
-    for number in 0..count {
-        let put = Put { lease, ..put(&format!("{prefix}{number:03}"), &"x".repeat(1000 - 4)) };
-        cluster.store(1).put(put).await.expect("written");
-    }
+    let keys = (0..count).map(|number| format!("{prefix}{number:03}"));
+    cluster.server(1).attach(keys, &"x".repeat(1000 - 4), lease).await;
 }
 
 /// The keys in a member's own index.
@@ -147,14 +143,10 @@ async fn a_draining_set_is_emptied_and_takes_no_range() {
     fill(&cluster, "x", 10, 0).await;
     let store = cluster.store(6);
     for (set, reason) in [(0, "runs the home group"), (7, "no replica set 7")] {
-        assert!(
-            matches!(store.drain_set(set, true).await, Err(Error::SetChange(text)) if text.contains(reason))
-        );
+        assert!(refusal(store.drain_set(set, true).await).contains(reason));
     }
     store.drain_set(1, true).await.expect("draining");
-    assert!(
-        matches!(store.range_change(to("a", 2)).await, Err(Error::SetChange(text)) if text.contains("draining"))
-    );
+    assert!(refusal(store.range_change(to("a", 2)).await).contains("draining"));
     until(store, |sets| sets.sets[1].ranges == 0).await;
     let sets = store.sets().await.expect("listed").answer.sets;
     assert_eq!(
@@ -183,27 +175,12 @@ async fn the_reconciler_evens_out_the_sets_and_then_moves_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_user_needs_permission_for_the_keys_that_a_lease_has_in_other_sets() {
-    use raft::auth::{Access, AuthChange, Permission};
     let cluster = six().await;
     let lease = cluster.server(1).grant(7, 3600).await;
     fill(&cluster, "x", 1, lease).await;
-    let permission = Permission { access: Access::ReadWrite, key: bytes("a"), range_end: bytes("m") };
-    for name in ["root", "bob"].map(str::to_owned) {
-        for change in [
-            AuthChange::AddUser { name: name.clone(), password: None },
-            AuthChange::AddRole { name: name.clone() },
-            AuthChange::GrantRole { user: name.clone(), role: name },
-        ] {
-            cluster.store(5).auth_change(change).await.expect("changed");
-        }
-    }
-    for change in [AuthChange::GrantPermission { role: "bob".to_owned(), permission }, AuthChange::Enable] {
-        cluster.store(1).auth_change(change).await.expect("changed");
-    }
-    let (bob, denied) = (
-        cluster.store(1).asked_by(cluster.store(1).certified("bob".to_owned())),
-        Err(Error::PermissionDenied),
-    );
+    add_user(cluster.store(5), "bob", &[(Access::ReadWrite, "a", "m")]).await;
+    enable_auth(cluster.store(1)).await;
+    let (bob, denied) = (as_user(cluster.store(1), "bob"), Err(Error::PermissionDenied));
     bob.put(put("a", "1")).await.expect("permitted");
     assert_eq!(bob.put(Put { lease, ..put("a", "1") }).await.map(drop), denied);
     assert_eq!(bob.lease_keep_alive(lease).await.map(drop), denied);

@@ -15,7 +15,7 @@ use crate::harness::{bytes, config, put, small};
 
 /// A member's disk after a power cut.
 fn disk(cluster: &Cluster, member: u64) -> MemoryDisk {
-    cluster.disks[member as usize - 1].crash(1)
+    cluster.disk(member).crash(1)
 }
 
 fn recover(

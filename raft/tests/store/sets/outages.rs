@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use raft::auth::{Access, AuthChange, Permission};
+use raft::auth::{Access, AuthChange};
 use raft::request::{MemberChange, Put, Range, TxnOp};
 use raft::{Error, Store};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{move_range, refusal, six, until};
+use crate::harness::auth::{add_user, as_user, enable_auth};
 use crate::harness::cluster::{Cluster, member};
 use crate::harness::division::to;
-use crate::harness::{bytes, delete, put, range, txn};
+use crate::harness::{delete, put, puts, range, txn};
 
 /// The time limit for a prompt response, far below any timeout.
 const PROMPT: Duration = Duration::from_millis(200);
@@ -19,9 +20,7 @@ const UNAVAILABLE: raft::Result<()> = Err(Error::SetUnavailable(1));
 
 /// Kills members, and waits until the others have noticed.
 async fn kill(cluster: &mut Cluster, members: &[u64]) {
-    for id in members {
-        cluster.kill(*id).await;
-    }
+    cluster.kill_all(members.iter().copied()).await;
     sleep(Duration::from_secs(3)).await;
 }
 
@@ -33,8 +32,7 @@ fn separate(cluster: &Cluster, is_held: bool) {
 }
 
 async fn put_in_both_sets(store: &Store) -> raft::Result<()> {
-    let puts = ["a", "z"].map(|key| TxnOp::Put(put(key, "both")));
-    store.txn(txn(Vec::new(), puts.into(), Vec::new())).await.map(drop)
+    store.txn(puts(["a", "z"], "both")).await.map(drop)
 }
 
 /// Writes the key `a` of set 0 for five seconds: in its group, and through the home leader.
@@ -159,27 +157,15 @@ async fn a_renewal_checks_the_keys_that_are_reachable() {
     let store = cluster.store(1).clone();
     for (lease, keys) in [(1, ["b", "x"]), (2, ["a", "y"]), (3, ["c", "z"])] {
         cluster.server(1).grant(lease, 600).await;
-        for key in keys {
-            store.put(Put { lease, ..put(key, "0") }).await.unwrap();
-        }
+        cluster.server(1).attach(keys, "0", lease).await;
     }
-    let permission = Permission { access: Access::Write, key: bytes("b"), range_end: bytes("z") };
-    for change in [
-        AuthChange::AddUser { name: "root".into(), password: None },
-        AuthChange::GrantRole { user: "root".into(), role: "root".into() },
-        AuthChange::AddUser { name: "app".into(), password: None },
-        AuthChange::AddRole { name: "app".into() },
-        AuthChange::GrantPermission { role: "app".into(), permission },
-        AuthChange::GrantRole { user: "app".into(), role: "app".into() },
-        AuthChange::Enable,
-    ] {
-        store.auth_change(change).await.unwrap();
-    }
+    add_user(&store, "app", &[(Access::Write, "b", "z")]).await;
+    enable_auth(&store).await;
     cluster.store(6).linearizable_barrier().await.unwrap();
 
     cluster.server(6).syncs.send_replace(false);
     store.put(put("d", "0")).await.unwrap();
-    let stalled = cluster.store(6).asked_by(cluster.store(6).certified("app".to_owned()));
+    let stalled = as_user(cluster.store(6), "app");
     for (lease, want) in [(1, Ok(600)), (2, Err(Error::PermissionDenied))] {
         let renewed = timeout(Duration::from_secs(1), stalled.lease_keep_alive(lease)).await;
         assert_eq!(renewed.expect("it needs no disk").map(|ttl| ttl.answer), want);
@@ -188,7 +174,7 @@ async fn a_renewal_checks_the_keys_that_are_reachable() {
     cluster.server(6).syncs.send_replace(true);
     cluster.store(6).linearizable_barrier().await.unwrap();
 
-    let app = store.asked_by(store.certified("app".to_owned()));
+    let app = as_user(&store, "app");
     let renew =
         async |lease| timeout(PROMPT, app.lease_keep_alive(lease)).await.unwrap().map(|ttl| ttl.answer);
     kill(&mut cluster, &[4, 5]).await;
@@ -209,9 +195,7 @@ async fn members_of_a_set_without_a_quorum_do_not_change() {
     cluster.server(1).put("z", "0").await;
     let leader = cluster.store(4).groups().unwrap().iter().find(|group| group.group == 2).unwrap().leader;
     let dead: Vec<u64> = (4..=6).filter(|id| *id != leader).collect();
-    for id in &dead {
-        cluster.kill(*id).await;
-    }
+    cluster.kill_all(dead.clone()).await;
     // The leader has not noticed yet.
     sleep(PROMPT).await;
     let store = cluster.store(1).clone();
@@ -219,8 +203,7 @@ async fn members_of_a_set_without_a_quorum_do_not_change() {
     for result in [removal, store.member_add_to_set(member(7), 1).await] {
         assert!(refusal(result).contains("keelson recover"));
     }
-    cluster.open(dead[1]).await;
-    cluster.joined(dead[1]).await;
+    cluster.serve(dead[1]).await;
     sleep(Duration::from_secs(2)).await;
     assert_eq!(store.member_change(MemberChange::Remove(dead[0])).await.unwrap().len(), 5);
 }
@@ -245,9 +228,8 @@ async fn a_member_that_hears_only_a_leader_without_a_quorum_has_no_leader() {
     let cluster = six().await;
     let old = cluster.store(1).leader().expect("a home leader");
     for is_cut in [true, false] {
-        for (one, other) in (1..=3).filter(|id| *id != old).flat_map(|id| [(id, old), (id, 6)]) {
-            cluster.network.hold(one, other, is_cut);
-            cluster.network.hold(other, one, is_cut);
+        for id in (1..=3).filter(|id| *id != old) {
+            cluster.network.separate(id, &[old, 6], is_cut);
         }
         sleep(Duration::from_secs(5)).await;
         assert_eq!(cluster.store(6).leader().is_none(), is_cut);

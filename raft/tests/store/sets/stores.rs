@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::{Engine, Revision, Space, Value};
+use engine::Engine;
 use futures_util::future::try_join_all;
 use raft::{Store, StoreConfig};
 
 use super::{grow, six, unstarted, until};
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, config, put, small};
+use crate::harness::{config, put, small};
 
 /// Overwrites keys under `prefix` with more data than the log retains, and compacts.
 async fn outrun(cluster: &Cluster, prefix: &str) {
@@ -92,19 +92,7 @@ async fn members_are_compared_with_their_own_set() {
 
     // Member 6 differs. It needs no consent from another set.
     cluster.kill(3).await;
-    let engine = cluster.store(6).engine();
-    let main = engine.revision();
-    let ghost = engine::Write {
-        space: Space::Kv,
-        key: bytes("zz"),
-        revision: Revision { main, sub: 9 },
-        create: main,
-        version: 1,
-        lease: 0,
-        weight: 1,
-        value: Some(Value::Inline(bytes("boo"))),
-    };
-    engine.apply(&[ghost], main);
+    cluster.diverge(6, "zz");
     cluster.give_up(6).await;
     cluster.join_and_serve(6).await;
     assert_eq!((cluster.store(6).own_set(), cluster.store(6).metrics().keys), (1, 0));
@@ -132,7 +120,7 @@ async fn a_new_cluster_cannot_be_forced() {
     cluster.server(1).put("z", "1").await;
     for id in [1, 4] {
         cluster.kill(id).await;
-        let opened = Engine::open(Arc::new(cluster.disks[id as usize - 1].clone()), small()).unwrap();
+        let opened = Engine::open(Arc::new(cluster.disk(id).clone()), small()).unwrap();
         let member = crate::harness::cluster::member(id);
         let config =
             StoreConfig { identity: cluster.identity(id), member, forces_new_cluster: true, ..config() };

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft::request::{RangeChange, TxnOp};
+use raft::request::RangeChange;
 use raft::{Event, WatchAnswer, WatchCreate, WatchStream};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{grow, move_range, six, unstarted};
 use crate::harness::cluster::Cluster;
-use crate::harness::{Server, bytes, delete, next, put, silent, txn, watching};
+use crate::harness::{Server, bytes, delete, next, put, puts, silent, watching};
 
 /// A watch of an interval, with previous values. An empty `end` is past all keys.
 fn keys(start: &str, end: &str) -> WatchCreate {
@@ -61,8 +61,7 @@ async fn receive(stream: &mut WatchStream, count: usize) -> Vec<String> {
 
 /// Puts several keys in one transaction.
 async fn put_all(server: &Server, keys: &[&str], value: &str) -> i64 {
-    let puts = keys.iter().map(|key| TxnOp::Put(put(key, value))).collect();
-    server.store.txn(txn(vec![], puts, vec![])).await.expect("txn").revision
+    server.store.txn(puts(keys, value)).await.expect("txn").revision
 }
 
 /// Restarts each member, so that its history is in the log alone.
@@ -201,9 +200,7 @@ async fn a_large_deletion_over_both_sets_is_one_response_or_fragments() {
     let names: Vec<String> =
         ["d", "x"].iter().flat_map(|set| (0..40).map(move |n| format!("{set}{n:02}"))).collect();
     let value = "v".repeat(40_000);
-    for name in &names {
-        cluster.server(1).put(name, &value).await;
-    }
+    cluster.server(1).fill(&names, &value).await;
     let mut whole = watch(cluster.server(2), keys("a", "")).await;
     let mut part = watch(cluster.server(6), keys("d30", "x05")).await;
     let revision = cluster.store(3).delete_range(delete("a", "z")).await.expect("delete").revision;
@@ -386,9 +383,7 @@ async fn streams_from_before_the_division_go_on_and_outlast_it() {
     let mut live = watch(cluster.server(2), keys("z", "")).await;
     let mut slow = watch(cluster.server(3), WatchCreate { fragment: true, ..keys("y", "") }).await;
     let (names, server) = (["y1", "y2", "y3"], cluster.server(1));
-    for name in names {
-        server.put(name, &"v".repeat(900_000)).await;
-    }
+    server.fill(names, &"v".repeat(900_000)).await;
     put_all(server, &names, "w").await;
     server.put("z", "1").await;
     receive(&mut slow, 3).await;
