@@ -1,6 +1,6 @@
 //! Defines the crate's errors: invalid files, manifests or settings, and failed requests to the API server.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// An error of the operator, classified by its cause.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +41,16 @@ pub enum Error {
         /// The server's or the client's error message.
         reason: String,
     },
+}
+
+impl Error {
+    pub(crate) fn file(path: &Path, source: std::io::Error) -> Self {
+        Self::File { path: path.to_owned(), source }
+    }
+
+    pub(crate) fn manifest(path: &Path, object: &str, reason: String) -> Self {
+        Self::Manifest { path: path.to_owned(), object: object.to_owned(), reason }
+    }
 }
 
 /// The message of an error, followed by those of its sources. An HTTP client's own message says only that it

@@ -101,45 +101,25 @@ pub(crate) fn migration(migration: &NodeMigration, cluster: &Cluster) -> Vec<Fin
 }
 
 fn pdb(judged: &Judged<'_>) -> Option<Finding> {
-    let finding = |severity, problem: &str, remedy: &str| {
-        Some(Finding {
-            severity,
-            object: format!("PodDisruptionBudget {}", judged.pdb.id()),
-            problem: problem.to_owned(),
-            remedy: remedy.to_owned(),
-        })
+    let (severity, problem) = match judged.selects_any {
+        true => (Severity::Blocks, judged.reason.as_str()),
+        false => (Severity::Risks, "selects no pods"),
     };
-    if !judged.selects_any {
-        return finding(
-            Severity::Risks,
-            "selects no pods",
-            "compare its selector with the labels of the pods that it is meant for",
-        );
-    }
-    match judged.standing {
-        Standing::Allows | Standing::Waiting | Standing::Stuck => None,
-        Standing::Never if judged.sums.expected <= 1 => finding(
-            Severity::Blocks,
-            &judged.reason,
-            "run two replicas, or delete the budget: one pod alone cannot go and stay",
-        ),
-        Standing::Never => finding(
-            Severity::Blocks,
-            &judged.reason,
-            match judged.pdb.needs {
-                Needs::MinAvailable(_) => "replace minAvailable by maxUnavailable: 1",
-                Needs::MaxUnavailable(_) => "set maxUnavailable: 1",
-            },
-        ),
-        Standing::Misconfigured if judged.pdb.sync_failed.as_deref() == Some(Pdb::UNSET) => {
-            finding(Severity::Blocks, &judged.reason, "set maxUnavailable: 1")
+    let remedy = match (judged.standing, judged.pdb.needs) {
+        _ if !judged.selects_any => "compare its selector with the labels of the pods that it is meant for",
+        (Standing::Allows | Standing::Waiting | Standing::Stuck, _) => return None,
+        (Standing::Never, _) if judged.sums.expected <= 1 => {
+            "run two replicas, or delete the budget: one pod alone cannot go and stay"
         }
-        Standing::Misconfigured => finding(
-            Severity::Blocks,
-            &judged.reason,
-            "select only pods of one kind of controller, or use minAvailable with a number",
-        ),
-    }
+        (Standing::Never, Needs::MinAvailable(_)) => "replace minAvailable by maxUnavailable: 1",
+        (Standing::Never, Needs::MaxUnavailable(_)) => "set maxUnavailable: 1",
+        _ if judged.pdb.sync_failed.as_deref() == Some(Pdb::UNSET) => "set maxUnavailable: 1",
+        (Standing::Misconfigured, _) => {
+            "select only pods of one kind of controller, or use minAvailable with a number"
+        }
+    };
+    let object = format!("PodDisruptionBudget {}", judged.pdb.id());
+    Some(Finding { severity, object, problem: problem.to_owned(), remedy: remedy.to_owned() })
 }
 
 /// Reports pods that several PDBs select, with one finding per combination of PDBs.

@@ -110,9 +110,9 @@ fn run(command: Command) -> Result<Outcome, Error> {
                 return Err(Error::NoSuchNode(node));
             };
             let policies = server::read_policies(&client).await?;
-            let (drain, usual) = match NodePolicy::selecting(&policies, &found.labels).as_slice() {
-                [policy] => (policy.spec.drain.clone(), policy.spec.deadline),
-                _ => (Drain::default(), Deadline::default()),
+            let (drain, usual) = match NodePolicy::governing(&policies, &found.labels) {
+                Some(policy) => (policy.spec.drain.clone(), policy.spec.deadline),
+                None => (Drain::default(), Deadline::default()),
             };
             let deadline = deadline.unwrap_or(usual.after);
             let order = Order {

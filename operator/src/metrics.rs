@@ -46,27 +46,8 @@ struct PlanGauges {
     missing: IntGaugeVec,
     next_deadline: IntGaugeVec,
     planned_at: IntGaugeVec,
-}
-
-impl PlanGauges {
-    fn reset(&self) {
-        let Self {
-            pods_blocked,
-            due,
-            blocked,
-            draining,
-            expiring,
-            recycled,
-            missing,
-            next_deadline,
-            planned_at,
-        } = self;
-        for gauge in
-            [pods_blocked, due, blocked, draining, expiring, recycled, missing, next_deadline, planned_at]
-        {
-            gauge.reset();
-        }
-    }
+    /// All of the above.
+    all: Vec<IntGaugeVec>,
 }
 
 impl Default for Metrics {
@@ -74,8 +55,12 @@ impl Default for Metrics {
         let registry = Registry::new();
         let counter =
             |name, labels: &[&str], help| register(&registry, IntCounterVec::new(opts(name, help), labels));
-        let gauge =
-            |name, labels: &[&str], help| register(&registry, IntGaugeVec::new(opts(name, help), labels));
+        let gauges = RefCell::new(Vec::new());
+        let gauge = |name, labels: &[&str], help| {
+            let gauge = register(&registry, IntGaugeVec::new(opts(name, help), labels));
+            gauges.borrow_mut().push(gauge.clone());
+            gauge
+        };
         let pool = |name, help| gauge(name, &["policy"], help);
         Self {
             drains: counter("drains_total", &["cause", "result"], "Drains that ended, by cause and result."),
@@ -108,6 +93,7 @@ impl Default for Metrics {
                     "Time until the next undrained machine is reclaimed.",
                 ),
                 planned_at: gauge("last_plan_timestamp_seconds", &[], "Time of the last plan."),
+                all: gauges.take(),
             },
             recycled: RefCell::default(),
             registry,
@@ -149,7 +135,7 @@ impl Metrics {
     /// Records whether this replica leads, and clears the pool gauges, which only the current leader reports.
     pub(crate) fn lead(&self, does: bool) {
         self.leader.set(does.into());
-        self.plan.reset();
+        self.plan.all.iter().for_each(IntGaugeVec::reset);
     }
 
     /// Counts the outcome of an action.
@@ -189,7 +175,7 @@ impl Metrics {
     /// Updates the pool gauges from a plan.
     pub(crate) fn planned(&self, cluster: &Cluster, plan: &Plan, now: Timestamp) {
         let gauges = &self.plan;
-        gauges.reset();
+        gauges.all.iter().for_each(IntGaugeVec::reset);
         self.recycled.borrow_mut().retain(|(at, _)| now.duration_since(*at) < HOUR);
         for (_, policy) in self.recycled.borrow().iter() {
             gauges.recycled.with_label_values(&[policy]).inc();

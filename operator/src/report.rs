@@ -171,7 +171,7 @@ impl Report {
     }
 
     fn event(&self, drain: &NodeDrain, is_bad: bool, reason: &str, note: &str) {
-        let uid = drain.status.as_ref().and_then(|status| Some(status.machine.as_ref()?.uid.clone()));
+        let uid = drain.machine().map(|machine| machine.uid.clone());
         self.add(node(&drain.spec.node, uid.or_else(|| drain.spec.uid.clone())), is_bad, reason, note);
     }
 

@@ -59,12 +59,8 @@ impl Settings {
     /// [`Error::File`], and [`Error::Manifest`] if the file does not contain valid settings.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let text = std::fs::read(path).and_then(|bytes| crate::source::document::read_text(bytes.as_slice()));
-        let text = text.map_err(|source| Error::File { path: path.to_owned(), source })?;
-        Self::parse(&text).map_err(|reason| Error::Manifest {
-            path: path.to_owned(),
-            object: "settings".to_owned(),
-            reason,
-        })
+        let text = text.map_err(|source| Error::file(path, source))?;
+        Self::parse(&text).map_err(|reason| Error::manifest(path, "settings", reason))
     }
 
     fn parse(text: &str) -> Result<Self, String> {

@@ -56,6 +56,35 @@ pub struct NodeDrainSpec {
     pub keep_machine: bool,
 }
 
+impl NodeDrain {
+    /// The stored progress. A drain without a status is `Pending`.
+    pub(crate) fn progress(&self) -> Progress {
+        self.status.as_ref().map(|status| status.progress).unwrap_or_default()
+    }
+
+    pub(crate) fn phase(&self) -> Phase {
+        self.progress().phase
+    }
+
+    /// The machine for which the drain was admitted.
+    pub(crate) fn machine(&self) -> Option<&Machine> {
+        self.status.as_ref()?.machine.as_ref()
+    }
+
+    /// Whether the named migration is among the causes.
+    pub(crate) fn is_for(&self, migration: Option<&String>) -> bool {
+        self.spec
+            .causes
+            .iter()
+            .any(|cause| cause.kind == CauseKind::Migration && cause.by.as_ref() == migration)
+    }
+
+    /// Whether the machine will be terminated even without the drain.
+    pub(crate) fn is_involuntary(&self) -> bool {
+        self.spec.causes.iter().any(Cause::is_involuntary)
+    }
+}
+
 /// CEL validation rules that the API server enforces.
 fn rules() -> Value {
     json!([{
@@ -90,6 +119,11 @@ impl Cause {
     pub(crate) const MAX: usize = 16;
     /// Maximum length of a reason in characters, enforced by the API server.
     pub(crate) const REASON_MAX: usize = 1024;
+
+    /// Whether the machine will be terminated even without a drain.
+    pub(crate) fn is_involuntary(&self) -> bool {
+        self.kind == CauseKind::Interruption || self.gone_at.is_some()
+    }
 }
 
 /// Type of a cause.

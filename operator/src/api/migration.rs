@@ -60,39 +60,31 @@ pub struct NodeMigrationSpec {
 
 /// Most recently observed status of the migration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", default)]
 pub struct NodeMigrationStatus {
     /// The `metadata.generation` most recently observed by the operator.
-    #[serde(default)]
     pub observed_generation: i64,
     /// Current phase of the migration.
-    #[serde(default)]
     pub phase: MigrationPhase,
     /// Number of selected nodes.
-    #[serde(default)]
     pub nodes: u32,
     /// Number of nodes that meet the requirements.
-    #[serde(default)]
     pub as_desired: u32,
     /// Number of nodes that do not meet the requirements and wait for a drain.
-    #[serde(default)]
     pub due: u32,
     /// Number of drains in progress, including those that wait for a replacement node.
-    #[serde(default)]
     pub draining: u32,
     /// Number of nodes that cannot be drained without intervention.
-    #[serde(default)]
     pub blocked: u32,
     /// Number of nodes for which a requirement cannot be evaluated.
-    #[serde(default)]
     pub unknown: u32,
     /// Estimated completion time, based on the median duration of earlier drains.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "time")]
     pub eta: Option<Timestamp>,
     /// Current conditions. `Progressing`: the migration is running; the message names any delay. `Blocked`: a node cannot be
     /// drained. `Stalled`: three consecutive replacement nodes did not meet the requirements.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
 }
 

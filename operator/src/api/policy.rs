@@ -73,33 +73,26 @@ pub struct NodePolicySpec {
 
 /// Most recently observed status of the pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", default)]
 pub struct NodePolicyStatus {
     /// The `metadata.generation` most recently observed by the operator.
-    #[serde(default)]
     pub observed_generation: i64,
     /// Number of nodes in the pool.
-    #[serde(default)]
     pub nodes: u32,
     /// Number of nodes that are not ready, cordoned, or tainted for removal.
-    #[serde(default)]
     pub unavailable: u32,
     /// Number of nodes that are queued for a drain.
-    #[serde(default)]
     pub due: u32,
     /// Number of drains in progress, including those that wait for a replacement node.
-    #[serde(default)]
     pub draining: u32,
     /// Number of nodes that are due but cannot be drained without intervention.
-    #[serde(default)]
     pub blocked: u32,
     /// Number of failed NodeDrains. See `spec.budget.allowedFailedDrains`.
-    #[serde(default)]
     pub failed: u32,
     /// Current conditions. `Valid`: the windows and the lifetime are usable as specified. `Clear`: no other policy selects the
     /// pool's nodes. `OnTime`: all nodes can be drained within their lifetime. `Degraded`: a failure halts the pool, or a
     /// replacement node is missing. `Waiting`: a drain is delayed.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
 }
 
@@ -108,6 +101,13 @@ impl NodePolicy {
     #[must_use]
     pub fn selecting<'a>(policies: &'a [Self], labels: &Labels) -> Vec<&'a Self> {
         policies.iter().filter(|policy| policy.spec.nodes.means_node(labels)).collect()
+    }
+
+    /// The policy that applies to a node with these labels; `None` if none or several select it.
+    #[must_use]
+    pub fn governing<'a>(policies: &'a [Self], labels: &Labels) -> Option<&'a Self> {
+        let selecting = Self::selecting(policies, labels);
+        (selecting.len() == 1).then(|| selecting[0])
     }
 }
 

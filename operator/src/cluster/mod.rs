@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Taint;
 
-use crate::api::{Labels, NodeDrain, NodeMigration, NodePolicy, Selector, Share};
+use crate::api::{Labels, NodeDrain, NodeDrainStatus, NodeMigration, NodePolicy, Selector, Share};
 
 pub(crate) use machine::MACHINE;
 pub(crate) use marks::{EXCLUDE_FROM_LOAD_BALANCERS, EXCLUDED_BY_US, Notice, STALE_NOTICES};
@@ -40,6 +40,32 @@ pub struct Cluster {
     pub attachments: Vec<Attachment>,
     /// Names of the providers that have failed too often, and are not used to terminate machines for now.
     pub failing_providers: BTreeSet<String>,
+}
+
+impl Cluster {
+    pub(crate) fn node(&self, name: &str) -> Option<&Node> {
+        self.nodes.iter().find(|node| node.name == name)
+    }
+
+    /// The drains that have a status, each with it.
+    pub(crate) fn statuses(&self) -> impl Iterator<Item = (&NodeDrain, &NodeDrainStatus)> {
+        self.drains.iter().filter_map(|drain| Some((drain, drain.status.as_ref()?)))
+    }
+
+    /// Like [`Self::statuses`], for the drains that count against the budget of `policy`.
+    pub(crate) fn statuses_in(
+        &self,
+        policy: Option<&str>,
+    ) -> impl Iterator<Item = (&NodeDrain, &NodeDrainStatus)> {
+        self.statuses().filter(move |(_, status)| status.policy.as_deref() == policy)
+    }
+
+    /// The node's unfinished drain; the running one, if there are several.
+    pub(crate) fn open_drain(&self, node: &Node) -> Option<&NodeDrain> {
+        let open =
+            self.drains.iter().filter(|drain| drain.spec.node == node.name && !drain.phase().is_final());
+        open.max_by_key(|drain| drain.phase().is_running())
+    }
 }
 
 /// The fields of a Kubernetes Node that the operator uses.
@@ -82,6 +108,11 @@ impl Node {
     #[must_use]
     pub fn is_available(&self) -> bool {
         self.schedulable && self.is_ready() && !self.is_closed_by_others()
+    }
+
+    /// Whether `drain` was admitted for the node's current UID and boot ID.
+    pub(crate) fn is_machine_of(&self, drain: &NodeDrain) -> bool {
+        drain.machine().is_some_and(|machine| machine.uid == self.uid && machine.boot == self.boot_id)
     }
 
     /// The node's zone label, if it has one.

@@ -10,12 +10,13 @@ use tokio::time::Instant;
 
 use super::attempts::Attempts;
 use super::hold::is_urgent;
+use super::kinds::Kept;
 use super::write::post;
 use super::{Controller, Trouble, Work, pause};
 use crate::api::{NodeDrain, NodeDrainSpec, NodeMigration, NodePolicy};
 use crate::drain::Action;
 use crate::error_budget::Scope;
-use crate::hands::{Answer, carry_out, patch_node};
+use crate::hands::{carry_out, patch_node};
 use crate::plan::{Plan, Turn};
 use crate::steer::{Admission, Change, Steering, steer_with};
 
@@ -101,7 +102,7 @@ impl Controller {
         let cluster = self.store.cached();
         let mut blocking = BTreeSet::new();
         for planned in plan.nodes.iter().filter(|node| node.turn == Turn::Blocked) {
-            let node = cluster.nodes.iter().find(|node| node.name == planned.node).expect("it was planned");
+            let node = cluster.node(&planned.node).expect("it was planned");
             for pod in planned.pods.iter().filter(|pod| pod.fate.bars_node()) {
                 let is_new = !self.blocking.borrow().contains(&(node.uid.clone(), pod.pod.clone()));
                 if blocking.insert((node.uid.clone(), pod.pod.clone())) && is_new {
@@ -116,26 +117,15 @@ impl Controller {
         match change {
             Change::Admit(admission) => self.admit(*admission).await,
             Change::AddCauses { drain, causes } => {
-                let drain = self.known(&drain)?;
-                self.add_causes(&drain, json!(causes)).await.map(drop)
+                self.patch(&self.known(&drain)?, json!({ "spec": { "causes": causes } })).await.map(drop)
             }
-            Change::Note { drain, status } => {
-                let drain = self.known(&drain)?;
-                self.note(&drain, *status).await.map(drop)
-            }
+            Change::Note { drain, status } => self.note(&self.known(&drain)?, *status).await.map(drop),
             Change::Unlock { node, lock } => {
-                let node = self.store.cached().nodes.iter().find(|known| known.name == node).cloned();
-                match carry_out(&self.client, &node.ok_or(Trouble::Stale)?, &Action::Unlock(lock)).await {
-                    Answer::Denied(reason) => Err(Trouble::Denied(reason)),
-                    Answer::Failed(reason) => Err(Trouble::Failed(reason)),
-                    Answer::Accepted => Ok(()),
-                    Answer::Gone | Answer::Refused(_) => Err(Trouble::Stale),
-                }
+                Trouble::of(carry_out(&self.client, &self.known(&node)?, &Action::Unlock(lock)).await)
             }
             Change::Delete { drain } => self.delete(&self.known(&drain)?).await,
             Change::Annotate { node, annotations } => {
-                let node = self.store.cached().nodes.iter().find(|known| known.name == node).cloned();
-                let node = node.ok_or(Trouble::Stale)?;
+                let node = self.known(&node)?;
                 let annotations: serde_json::Map<String, serde_json::Value> = annotations
                     .into_iter()
                     .map(|(key, value)| (key.to_owned(), json!((!value.is_empty()).then_some(value))))
@@ -144,9 +134,7 @@ impl Controller {
                 self.answer(patch_node(&self.client, &node, patch)).await
             }
             Change::Policy { name, status } => {
-                let known =
-                    self.store.cached().policies.iter().find(|known| known.name_any() == name).cloned();
-                let mut policy = known.ok_or(Trouble::Stale)?;
+                let mut policy: NodePolicy = self.known(&name)?;
                 let new = status.conditions.clone();
                 let old = policy.status.replace(status).unwrap_or_default().conditions;
                 let api = Api::<NodePolicy>::all(self.client.clone());
@@ -155,9 +143,7 @@ impl Controller {
                 Ok(())
             }
             Change::Migration { name, status } => {
-                let known =
-                    self.store.cached().migrations.iter().find(|known| known.name_any() == name).cloned();
-                let mut migration = known.ok_or(Trouble::Stale)?;
+                let mut migration: NodeMigration = self.known(&name)?;
                 let new = status.conditions.clone();
                 let old = migration.status.replace(status).unwrap_or_default().conditions;
                 let api = Api::<NodeMigration>::all(self.client.clone());
@@ -168,9 +154,9 @@ impl Controller {
         }
     }
 
-    fn known(&self, name: &str) -> Result<NodeDrain, Trouble> {
-        let known = self.store.cached().drains.iter().find(|drain| drain.name_any() == name).cloned();
-        known.ok_or(Trouble::Stale)
+    /// The cached object of a kind without namespaces.
+    fn known<T: Kept>(&self, name: &str) -> Result<T, Trouble> {
+        self.store.get(name).ok_or(Trouble::Stale)
     }
 
     /// Admits a node's drain. The NodeDrain may already exist, created by a replica that then crashed.

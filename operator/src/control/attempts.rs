@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use super::hold::{is_involuntary, retry_max};
+use super::hold::retry_max;
 use crate::api::{NodeDrain, Phase};
 use crate::drain::Refusals;
 use crate::steer::Wait;
@@ -45,12 +45,8 @@ pub(super) struct Failure {
 
 impl Attempts {
     pub(super) fn fail(&mut self, drain: &NodeDrain, reason: &'static str, message: &str, now: Timestamp) {
-        let phase = drain.status.as_ref().map(|status| status.progress.phase).unwrap_or_default();
-        let max = if reason == PROVIDER_ERROR {
-            BACKOFF_MAX
-        } else {
-            retry_max(is_involuntary(&drain.spec.causes))
-        };
+        let phase = drain.phase();
+        let max = if reason == PROVIDER_ERROR { BACKOFF_MAX } else { retry_max(drain.is_involuntary()) };
         let last = self.failure.take().filter(|last| last.phase == phase);
         let backoff = last.map_or(Duration::from_secs(1), |last| (last.backoff * 2).min(max));
         let wait = Wait::new(reason, message.chars().take(MESSAGE_MAX).collect::<String>());

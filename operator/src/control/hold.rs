@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::kinds::Kept;
 use super::store::Listed;
 use super::{Controller, Key, Trouble, watch};
-use crate::api::{Cause, CauseKind};
+use crate::api::Cause;
 use crate::error_budget::{PAUSE, Scope};
 use crate::plan::Plan;
 use crate::steer::Change;
@@ -51,17 +51,8 @@ impl Controller {
     /// changes itself.
     pub(super) fn has_deadline(&self, key: &Key) -> bool {
         let Key::Drain(name) = key else { return true };
-        self.store
-            .cached()
-            .drains
-            .iter()
-            .any(|drain| drain.name_any() == *name && is_involuntary(&drain.spec.causes))
+        self.store.cached().drains.iter().any(|drain| drain.name_any() == *name && drain.is_involuntary())
     }
-}
-
-/// Whether the machine will be terminated even without the drain.
-pub(super) fn is_involuntary(causes: &[Cause]) -> bool {
-    causes.iter().any(|cause| cause.kind == CauseKind::Interruption || cause.gone_at.is_some())
 }
 
 /// Whether the change admits a drain that has reached its latest start time, or adds an involuntary cause to
@@ -72,7 +63,7 @@ pub(super) fn is_urgent(change: &Change, plan: &Plan) -> bool {
             .nodes
             .iter()
             .any(|node| node.node == admission.node && node.at_latest.is_some_and(|at| at <= plan.at)),
-        Change::AddCauses { causes, .. } => is_involuntary(causes),
+        Change::AddCauses { causes, .. } => causes.iter().any(Cause::is_involuntary),
         _ => false,
     }
 }

@@ -171,13 +171,9 @@ impl Kept for Pdb {
     /// Requeues the cluster-wide reconciliation and every drain that still has pods, since pods that this PDB
     /// blocked may be evictable now.
     fn wakes(&self, cluster: &Cluster) -> Vec<Key> {
-        let held = cluster.drains.iter().filter(|drain| {
-            drain
-                .status
-                .as_ref()
-                .is_some_and(|status| !status.held.is_empty() || status.progress.pods_left > 0)
-        });
-        held.map(|drain| Key::Drain(drain.name_any())).chain([Key::All]).collect()
+        let held =
+            cluster.statuses().filter(|(_, status)| !status.held.is_empty() || status.progress.pods_left > 0);
+        held.map(|(drain, _)| Key::Drain(drain.name_any())).chain([Key::All]).collect()
     }
 }
 
@@ -255,8 +251,6 @@ kept_whole!(NodeDrain, drains, |drain, _| vec![Key::Drain(drain.name_any()), Key
 /// which read the spec; a status update does not.
 fn on_edit(metadata: &ObjectMeta, observed_generation: Option<i64>, cluster: &Cluster) -> Vec<Key> {
     let is_edited = metadata.generation != observed_generation;
-    let running = cluster.drains.iter().filter(|drain| {
-        is_edited && drain.status.as_ref().is_some_and(|status| status.progress.phase.is_running())
-    });
+    let running = cluster.drains.iter().filter(|drain| is_edited && drain.phase().is_running());
     running.map(|drain| Key::Drain(drain.name_any())).chain([Key::All]).collect()
 }

@@ -42,6 +42,7 @@ use workqueue::{Limits as QueueLimits, Queue};
 use crate::api::{NodeDrain, NodeMigration, NodePolicy};
 use crate::cluster::{Attachment, Node, Pdb, Pod, Volume};
 use crate::error_budget::{ErrorBudgets, Scope};
+use crate::hands::Answer;
 use crate::metrics::Metrics;
 use crate::provider::Providers;
 use crate::report::Report;
@@ -111,6 +112,18 @@ enum Trouble {
     Denied(String),
     /// The API server or a provider failed. The request is retried with backoff.
     Failed(String),
+}
+
+impl Trouble {
+    /// Classifies the outcome of a write to a node.
+    fn of(answer: Answer) -> Result<(), Self> {
+        match answer {
+            Answer::Accepted => Ok(()),
+            Answer::Gone | Answer::Refused(_) => Err(Self::Stale),
+            Answer::Denied(reason) => Err(Self::Denied(reason)),
+            Answer::Failed(reason) => Err(Self::Failed(reason)),
+        }
+    }
 }
 
 /// The delay until the next reconciliation, unless an event triggers one earlier.

@@ -50,7 +50,7 @@ impl Controller {
         let Some(mut evaluation) = self.evaluate(name, now) else {
             return Ok(None);
         };
-        let was = evaluation.drain.status.as_ref().map(|status| status.progress.phase).unwrap_or_default();
+        let was = evaluation.drain.phase();
         if evaluation.step.progress.phase != was && is_empty(evaluation.step.progress.phase) {
             // The cache may lag, and any pod or local volume still on the node would be lost with its machine.
             self.read_pods(&evaluation.order.node).await?;
@@ -140,11 +140,11 @@ impl Controller {
         if lacking.is_some() {
             order.machine_ends = MachineEnds::ByHand;
         }
-        let progress = drain.status.as_ref().map(|status| status.progress).unwrap_or_default();
+        let progress = drain.progress();
         let (attempts, none) = (self.attempts.borrow(), Refusals::default());
         let attempts = attempts.get(name);
         let step = step_after(&order, progress, &cluster, attempts.map_or(&none, |it| &it.refusals), now);
-        let node = cluster.nodes.iter().find(|node| node.name == order.node).cloned();
+        let node = cluster.node(&order.node).cloned();
         let phase = step.progress.phase;
         let failure = attempts.and_then(|it| it.failure.as_ref()).filter(|failure| failure.phase == phase);
         let deregistered_at = node
@@ -246,12 +246,7 @@ impl Controller {
         self.start_request(&Scope::ApiServer);
         let answer = self.request(drain, node, action).await;
         self.heard(&Scope::ApiServer, !matches!(answer, Answer::Failed(_)));
-        match answer {
-            Answer::Accepted => Ok(()),
-            Answer::Gone | Answer::Refused(_) => Err(Trouble::Stale),
-            Answer::Denied(reason) => Err(Trouble::Denied(reason)),
-            Answer::Failed(reason) => Err(Trouble::Failed(reason)),
-        }
+        Trouble::of(answer)
     }
 
     async fn request(&self, drain: &NodeDrain, node: &Node, action: &Action) -> Answer {

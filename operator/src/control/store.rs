@@ -52,6 +52,11 @@ impl Store {
         self.cluster.borrow()
     }
 
+    /// A copy of the named object, of a kind without namespaces.
+    pub(super) fn get<T: Kept>(&self, name: &str) -> Option<T> {
+        T::all(&mut self.cluster.borrow_mut()).iter().find(|object| object.id() == ("", name)).cloned()
+    }
+
     /// Changes the cache directly, for example to apply a change before a watch delivers it.
     pub(super) fn mark(&self, change: impl FnOnce(&mut Cluster)) {
         change(&mut self.cluster.borrow_mut());

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 use super::attempts::PROVIDER_ERROR;
-use super::hold::is_involuntary;
 use super::{Controller, Work};
 use crate::api::{
     Condition, NodeDrain, NodeDrainStatus, NodePolicy, Phase, Progress, TERMINATION_REJECTED, WAITING,
@@ -21,8 +20,7 @@ impl Controller {
     pub(super) fn unsupported_nodes(&self) -> BTreeMap<String, String> {
         let cluster = self.store.cached();
         let unsupported = cluster.nodes.iter().filter_map(|node| {
-            let [policy] = NodePolicy::selecting(&cluster.policies, &node.labels)[..] else { return None };
-            let provider = policy.spec.provider.as_ref()?;
+            let provider = NodePolicy::governing(&cluster.policies, &node.labels)?.spec.provider.as_ref()?;
             let reason = self.providers.check(provider, node.provider_id.as_deref().unwrap_or_default()).err()?;
             let reason = format!("provider {provider} cannot terminate it: {reason}; exclude it from the policy, or name another provider");
             Some((node.name.clone(), reason))
@@ -41,7 +39,7 @@ impl Controller {
     ) -> Work {
         let Some(target) = self.target(drain, node).await? else { return Ok(None) };
         let scope = Scope::Provider(provider.to_owned());
-        let is_voluntary = !is_involuntary(&drain.spec.causes);
+        let is_voluntary = !drain.is_involuntary();
         // Errors about other machines do not delay this one.
         if self.remember(drain, |attempts| attempts.has_provider_error())
             && is_voluntary

@@ -111,10 +111,6 @@ impl Controller {
         self.patch(drain, json!({ "metadata": { "finalizers": finalizers } })).await
     }
 
-    pub(super) async fn add_causes(&self, drain: &NodeDrain, causes: Value) -> Result<NodeDrain, Trouble> {
-        self.patch(drain, json!({ "spec": { "causes": causes } })).await
-    }
-
     pub(super) async fn delete(&self, drain: &NodeDrain) -> Result<(), Trouble> {
         let this = Preconditions { uid: drain.uid(), resource_version: None };
         let params = DeleteParams { preconditions: Some(this), ..DeleteParams::default() };

@@ -138,7 +138,7 @@ pub(crate) fn step_after(
         |reason: &str| Step { reason: Some(reason.to_owned()), ..Step::to(Phase::Done, progress, now) };
     let to = |phase| Step::to(phase, progress, now);
     let gone = if order.is_replaced { Phase::Settling } else { Phase::Done };
-    let Some(node) = cluster.nodes.iter().find(|node| node.name == order.node) else {
+    let Some(node) = cluster.node(&order.node) else {
         return match progress.phase {
             Phase::Done | Phase::Failed | Phase::Settling => to(progress.phase),
             Phase::Pending | Phase::Admitted | Phase::Undone => done("does not exist"),

@@ -61,10 +61,7 @@ impl<'a> Candidate<'a> {
         now: Timestamp,
     ) -> Self {
         let policies = NodePolicy::selecting(&cluster.policies, &node.labels);
-        let policy = match policies.as_slice() {
-            [policy] => Some(*policy),
-            _ => None,
-        };
+        let policy = policies.first().copied().filter(|_| policies.len() == 1);
         let (mut causes, mut notes) = if policies.len() > 1 {
             let names: Vec<&str> = policies.iter().map(|policy| name(policy)).collect();
             (Vec::new(), vec![format!("policies {} both select it, so none holds", names.join(" and "))])
@@ -77,11 +74,10 @@ impl<'a> Candidate<'a> {
             reason.is_none()
         });
         let of_node = || cluster.drains.iter().filter(|drain| drain.spec.node == node.name);
-        let open = || of_node().filter(|drain| !phase(drain).is_final());
-        let drain = open().max_by_key(|drain| phase(drain).is_running());
+        let drain = cluster.open_drain(node);
         let is_meant = |drain: &&NodeDrain| drain.spec.uid.as_ref().is_none_or(|uid| *uid == node.uid);
         // One drain handles the node for all of its NodeDrains, so the causes of each count.
-        for drain in open().filter(is_meant) {
+        for drain in of_node().filter(|drain| !drain.phase().is_final()).filter(is_meant) {
             let standing = drain.spec.causes.iter().filter(|cause| !node.has_withdrawn(cause));
             causes.extend(standing.filter_map(|cause| given(drain, cause, now)));
         }
@@ -91,7 +87,7 @@ impl<'a> Candidate<'a> {
         let new: Vec<Cause> = by_taints(node, now).filter(|cause| !is_given(cause)).collect();
         causes.extend(new);
         // A cause for which this machine already has a finished drain is not retried automatically.
-        for over in of_node().filter(|drain| phase(drain).is_final() && is_about(drain, node)) {
+        for over in of_node().filter(|drain| drain.phase().is_final() && node.is_machine_of(drain)) {
             let before = causes.len();
             causes.retain(|cause| {
                 cause.gone_at.is_some()
@@ -102,7 +98,7 @@ impl<'a> Candidate<'a> {
                         .any(|old| old.kind == cause.kind && old.by.as_ref().is_none_or(|by| *by == cause.by))
             });
             if causes.len() < before {
-                let (name, phase) = (over.metadata.name.as_deref().unwrap_or_default(), phase(over));
+                let (name, phase) = (over.metadata.name.as_deref().unwrap_or_default(), over.phase());
                 notes.push(format!("its NodeDrain {name} is {phase:?}: delete it to try again"));
             }
         }
@@ -351,19 +347,9 @@ fn given(drain: &NodeDrain, cause: &api::Cause, now: Timestamp) -> Option<Cause>
         reason: cause.reason.clone().unwrap_or_else(|| format!("is asked for by {by}")),
         by,
         at: now,
-        at_latest: (cause.kind == CauseKind::Interruption || cause.gone_at.is_some()).then_some(now),
+        at_latest: cause.is_involuntary().then_some(now),
         gone_at: cause.gone_at.filter(|gone_at| *gone_at > now),
     })
-}
-
-fn phase(drain: &NodeDrain) -> Phase {
-    drain.status.as_ref().map(|status| status.progress.phase).unwrap_or_default()
-}
-
-/// Whether `drain` was admitted for the node's current UID and boot ID.
-fn is_about(drain: &NodeDrain, node: &Node) -> bool {
-    let machine = drain.status.as_ref().and_then(|status| status.machine.as_ref());
-    machine.is_some_and(|machine| machine.uid == node.uid && machine.boot == node.boot_id)
 }
 
 fn name(policy: &NodePolicy) -> &str {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
-use crate::api::{CauseKind, NodeDrain, NodePolicy, Phase};
+use crate::api::{CauseKind, NodePolicy, Phase, Progress};
 use crate::cluster::Cluster;
 
 /// How long a pod must be unschedulable before that counts as more than the scheduler's usual delay.
@@ -30,14 +30,8 @@ pub(crate) fn halted(
     {
         return Some(format!("provider {provider} fails, so that empty machines could not be turned off"));
     }
-    let ours: Vec<&NodeDrain> = cluster
-        .drains
-        .iter()
-        .filter(|drain| drain.status.as_ref().is_some_and(|status| status.policy.as_deref() == name))
-        .collect();
-    let progress =
-        |drain: &&&NodeDrain| drain.status.as_ref().map(|status| status.progress).unwrap_or_default();
-    let failed = ours.iter().filter(|drain| progress(drain).phase == Phase::Failed).count();
+    let ours = || cluster.statuses_in(name).map(|(_, status)| status.progress);
+    let failed = ours().filter(|progress| progress.phase == Phase::Failed).count();
     let allowed = policy.spec.budget.allowed_failed_drains;
     if u32::try_from(failed).unwrap_or(u32::MAX) > allowed {
         return Some(format!("failed drains: {failed}, and {allowed} are allowed; delete them to go on"));
@@ -45,15 +39,11 @@ pub(crate) fn halted(
     // Only running and recent drains count: pods that became unschedulable before them, or long after, have
     // another cause.
     let recent = now - policy.spec.settle.duration();
-    let first = ours
-        .iter()
-        .filter(|drain| {
-            let progress = progress(drain);
-            progress.phase.is_running()
-                || progress.phase.is_final() && progress.since.is_some_and(|at| at > recent)
-        })
-        .filter_map(|drain| progress(&drain).begun_at)
-        .min()?;
+    let is_recent = |progress: &Progress| {
+        progress.phase.is_running()
+            || progress.phase.is_final() && progress.since.is_some_and(|at| at > recent)
+    };
+    let first = ours().filter(is_recent).filter_map(|progress| progress.begun_at).min()?;
     let homeless = cluster.pods.iter().find(|pod| {
         pod.homeless_since.is_some_and(|since| since >= first && now.duration_since(since) >= HOMELESS)
     })?;
@@ -70,7 +60,7 @@ pub(crate) fn not_configured(provider: &str) -> String {
 pub(super) fn migrating(cluster: &Cluster) -> BTreeMap<String, u32> {
     let mut migrating = BTreeMap::new();
     for drain in &cluster.drains {
-        if drain.status.as_ref().is_some_and(|status| status.progress.phase.is_running()) {
+        if drain.phase().is_running() {
             let causes = drain.spec.causes.iter().filter(|cause| cause.kind == CauseKind::Migration);
             for by in causes.filter_map(|cause| cause.by.clone()) {
                 *migrating.entry(by).or_default() += 1;

@@ -154,10 +154,9 @@ pub(crate) fn plan_with(
             hosts.remove(&node.name);
         }
     }
-    for drain in &cluster.drains {
-        let Some(status) = &drain.status else { continue };
+    for (drain, status) in cluster.statuses() {
         // A cloud controller may delete the Node before the drain has seen its machine end.
-        let is_gone = || cluster.nodes.iter().all(|node| node.name != drain.spec.node);
+        let is_gone = || cluster.node(&drain.spec.node).is_none();
         if status.progress.phase == Phase::Settling || status.progress.phase.is_running() && is_gone() {
             let zone = status.machine.as_ref().and_then(|machine| machine.zone.as_deref());
             room.count(zone, status.policy.as_deref(), false, true);

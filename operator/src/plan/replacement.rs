@@ -7,7 +7,7 @@
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 
-use crate::api::{Cause, CauseKind, NodeDrain, NodeDrainStatus, NodePolicy, Phase, Span};
+use crate::api::{NodeDrain, NodeDrainStatus, NodePolicy, Phase, Span};
 use crate::cluster::Cluster;
 
 /// Annotation of a NodePolicy whose pool an autoscaler may shrink, if `true`.
@@ -34,11 +34,7 @@ format!("no replacement for node {} has become ready: fix its node group, delete
 
 /// The message for the first drain in a pool whose replacement node is [`missing`].
 pub(crate) fn missing_in(cluster: &Cluster, policy: Option<&str>, now: Timestamp) -> Option<String> {
-    cluster
-        .drains
-        .iter()
-        .filter(|drain| drain.status.as_ref().is_some_and(|status| status.policy.as_deref() == policy))
-        .find_map(|drain| missing(cluster, drain, now))
+    cluster.statuses_in(policy).find_map(|(drain, _)| missing(cluster, drain, now))
 }
 
 fn is_required(cluster: &Cluster, drain: &NodeDrain, status: &NodeDrainStatus) -> bool {
@@ -47,13 +43,11 @@ fn is_required(cluster: &Cluster, drain: &NodeDrain, status: &NodeDrainStatus) -
         // No node can join the pool of a deleted policy.
         None => status.policy.is_some(),
     };
-    let ends_anyway = |cause: &Cause| cause.kind == CauseKind::Interruption || cause.gone_at.is_some();
-    let causes = &drain.spec.causes;
     let is_voluntary =
-        causes.iter().any(|cause| cause.kind.is_by_policy()) && !causes.iter().any(ends_anyway);
+        drain.spec.causes.iter().any(|cause| cause.kind.is_by_policy()) && !drain.is_involuntary();
     // A node that has returned under its name counts against the budget itself, and may need a drain of its
     // own.
-    is_voluntary && !may_shrink && cluster.nodes.iter().all(|node| node.name != drain.spec.node)
+    is_voluntary && !may_shrink && cluster.node(&drain.spec.node).is_none()
 }
 
 fn policy<'a>(cluster: &'a Cluster, status: &NodeDrainStatus) -> Option<&'a NodePolicy> {

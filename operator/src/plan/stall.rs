@@ -7,7 +7,7 @@
 use jiff::Timestamp;
 
 use super::due;
-use crate::api::{CauseKind, NodeDrain, NodeDrainStatus, NodeMigration, Phase};
+use crate::api::{NodeDrain, NodeDrainStatus, NodeMigration, Phase};
 use crate::cluster::{Cluster, Node};
 use crate::desired::Opinion;
 
@@ -39,14 +39,10 @@ pub(crate) fn stalled(cluster: &Cluster, migration: &NodeMigration, now: Timesta
     let created = migration.metadata.creation_timestamp.as_ref().map(|created| created.0);
     let from = condition.map(|condition| condition.last_transition_time).or(created);
     let mut drains: Vec<(&NodeDrain, &NodeDrainStatus)> = cluster
-        .drains
-        .iter()
-        .filter(|drain| {
-            let mut causes = drain.spec.causes.iter();
-            causes.any(|cause| cause.kind == CauseKind::Migration && cause.by == migration.metadata.name)
+        .statuses()
+        .filter(|(drain, status)| {
+            drain.is_for(migration.metadata.name.as_ref()) && status.progress.begun_at >= from
         })
-        .filter_map(|drain| Some((drain, drain.status.as_ref()?)))
-        .filter(|(_, status)| status.progress.begun_at >= from)
         .collect();
     drains.sort_by_key(|(_, status)| std::cmp::Reverse(status.progress.since));
     let flaw = |node: &Node| match due::opinion(migration, node, now) {
@@ -68,8 +64,7 @@ pub(crate) fn stalled(cluster: &Cluster, migration: &NodeMigration, now: Timesta
             if was_drained_too {
                 return Some(Some(format!("{name} had to be replaced again")));
             }
-            let named = cluster.nodes.iter().find(|node| node.name == *name);
-            match named {
+            match cluster.node(name) {
                 Some(node) => is_new(&node.uid, &node.boot_id).then(|| flaw(node)),
                 None => late_replacement(cluster, migration, status).map(flaw),
             }

@@ -62,7 +62,7 @@ pub struct Request {
 
 impl Request {
     pub(crate) fn terminate(drain: &NodeDrain, key: &str, since: Timestamp, has_node: bool) -> Self {
-        let machine = drain.status.as_ref().and_then(|status| status.machine.clone()).unwrap_or_default();
+        let machine = drain.machine().cloned().unwrap_or_default();
         Self {
             action: "terminate".to_owned(),
             idempotency_key: key.to_owned(),

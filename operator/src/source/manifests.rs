@@ -5,6 +5,9 @@
 
 use std::path::{Path, PathBuf};
 
+use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::Value;
 
 use super::clusterman;
@@ -36,25 +39,17 @@ pub fn read(paths: &[PathBuf]) -> Result<Cluster, Error> {
     let mut cluster = Cluster::default();
     for path in paths {
         let objects = if path == Path::new("-") {
-            let text = document::read_text(std::io::stdin()).map_err(|source| file(path, source))?;
+            let text = document::read_text(std::io::stdin()).map_err(|source| Error::file(path, source))?;
             add_documents(&mut cluster, path, &text)?
         } else {
             add_path(&mut cluster, path)?
         };
         if objects == 0 {
             let reason = "expected YAML or JSON with apiVersion and kind".to_owned();
-            return Err(Error::Manifest {
-                path: path.clone(),
-                object: "no Kubernetes object".to_owned(),
-                reason,
-            });
+            return Err(Error::manifest(path, "no Kubernetes object", reason));
         }
     }
     Ok(cluster)
-}
-
-fn file(path: &Path, source: std::io::Error) -> Error {
-    Error::File { path: path.to_owned(), source }
 }
 
 /// Adds the objects of a file or directory to `cluster`. Returns the number of Kubernetes objects found, of
@@ -63,11 +58,11 @@ fn file(path: &Path, source: std::io::Error) -> Error {
 fn add_path(cluster: &mut Cluster, path: &Path) -> Result<usize, Error> {
     if !path.is_dir() {
         let text = std::fs::File::open(path).and_then(document::read_text);
-        return add_documents(cluster, path, &text.map_err(|source| file(path, source))?);
+        return add_documents(cluster, path, &text.map_err(|source| Error::file(path, source))?);
     }
     let entries = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let mut entries: Vec<PathBuf> =
-        entries.map_err(|source| file(path, source))?.into_iter().map(|entry| entry.path()).collect();
+        entries.map_err(|source| Error::file(path, source))?.into_iter().map(|entry| entry.path()).collect();
     entries.sort();
     let mut objects = 0;
     for entry in entries {
@@ -92,11 +87,8 @@ pub fn add_text(cluster: &mut Cluster, path: &Path, text: &str) -> Result<(), Er
 /// Adds the objects in `text` to `cluster`. Returns the number of Kubernetes objects found, of any kind; a
 /// list counts as one.
 fn add_documents(cluster: &mut Cluster, path: &Path, text: &str) -> Result<usize, Error> {
-    let documents = document::parse(text).map_err(|(number, reason)| Error::Manifest {
-        path: path.to_owned(),
-        object: format!("document {number}"),
-        reason,
-    })?;
+    let documents = document::parse(text)
+        .map_err(|(number, reason)| Error::manifest(path, &format!("document {number}"), reason))?;
     let objects = documents
         .iter()
         .filter(|document| document["kind"].is_string() || document["items"].is_array())
@@ -140,56 +132,37 @@ fn add(cluster: &mut Cluster, path: &Path, mut object: Value) -> Result<(), Erro
         return Ok(());
     }
     let name = format!("{kind} {}", object["metadata"]["name"].as_str().unwrap_or("without a name"));
-    let wrong = |reason: String| Error::Manifest { path: path.to_owned(), object: name.clone(), reason };
+    add_object(cluster, &version, &kind, object).map_err(|reason| Error::manifest(path, &name, reason))
+}
+
+/// Adds one object that is no list, if its kind affects plans.
+fn add_object(cluster: &mut Cluster, version: &str, kind: &str, object: Value) -> Result<(), String> {
     let is_named = ["name", "generateName"]
         .iter()
         .any(|key| !matches!(object["metadata"][key].as_str(), None | Some("")));
-    if !is_named && KINDS.contains(&(version.as_str(), kind.as_str())) {
-        return Err(wrong("metadata.name must be a text that is not empty".to_owned()));
+    if !is_named && KINDS.contains(&(version, kind)) {
+        return Err("metadata.name must be a text that is not empty".to_owned());
     }
-    match (version.as_str(), kind.as_str()) {
-        ("v1", "Node") => {
-            cluster.nodes.push(typed::<k8s_openapi::api::core::v1::Node>(object).map_err(wrong)?.into());
-        }
-        ("v1", "Pod") => {
-            cluster.pods.push(typed::<k8s_openapi::api::core::v1::Pod>(object).map_err(wrong)?.into());
-        }
-        ("v1", "PersistentVolume") => {
-            let volume = typed::<k8s_openapi::api::core::v1::PersistentVolume>(object).map_err(wrong)?;
-            cluster.volumes.push(volume.into());
-        }
+    match (version, kind) {
+        ("v1", "Node") => cluster.nodes.push(typed::<Node>(object)?.into()),
+        ("v1", "Pod") => cluster.pods.push(typed::<Pod>(object)?.into()),
+        ("v1", "PersistentVolume") => cluster.volumes.push(typed::<PersistentVolume>(object)?.into()),
         ("policy/v1", "PodDisruptionBudget") => {
-            let pdb = typed::<k8s_openapi::api::policy::v1::PodDisruptionBudget>(object).map_err(wrong)?;
-            cluster.pdbs.push(pdb.into());
+            cluster.pdbs.push(typed::<PodDisruptionBudget>(object)?.into())
         }
-        ("apps/v1", "Deployment") => {
-            let deployment = typed::<k8s_openapi::api::apps::v1::Deployment>(object).map_err(wrong)?;
-            cluster.workloads.push(deployment.into());
-        }
-        ("apps/v1", "StatefulSet") => {
-            let stateful_set = typed::<k8s_openapi::api::apps::v1::StatefulSet>(object).map_err(wrong)?;
-            cluster.workloads.push(stateful_set.into());
-        }
-        ("apps/v1", "ReplicaSet") => {
-            cluster.workloads.extend(Workload::from_replica_set(typed(object).map_err(wrong)?));
-        }
+        ("apps/v1", "Deployment") => cluster.workloads.push(typed::<Deployment>(object)?.into()),
+        ("apps/v1", "StatefulSet") => cluster.workloads.push(typed::<StatefulSet>(object)?.into()),
+        ("apps/v1", "ReplicaSet") => cluster.workloads.extend(Workload::from_replica_set(typed(object)?)),
         ("clusterman.yelp.com/v1", "NodeMigration") => {
-            let given: clusterman::Given = typed(object).map_err(wrong)?;
-            cluster.migrations.push(given.try_into().map_err(wrong)?);
+            cluster.migrations.push(typed::<clusterman::Given>(object)?.try_into()?)
         }
-        (ours, kind) if ours.starts_with("ops.keelson.dev/") => match (ours, kind) {
-            ("ops.keelson.dev/v1alpha1", "NodePolicy") => {
-                cluster.policies.push(typed(object).map_err(wrong)?);
-            }
-            ("ops.keelson.dev/v1alpha1", "NodeMigration") => {
-                cluster.migrations.push(typed(object).map_err(wrong)?);
-            }
-            ("ops.keelson.dev/v1alpha1", "NodeDrain") => {
-                cluster.drains.push(typed(object).map_err(wrong)?);
-            }
-            _ => return Err(wrong(format!("there is no such kind in {ours}"))),
-        },
-        _ => return mistake(&object, &version, &kind).map_or(Ok(()), |reason| Err(wrong(reason))),
+        ("ops.keelson.dev/v1alpha1", "NodePolicy") => cluster.policies.push(typed(object)?),
+        ("ops.keelson.dev/v1alpha1", "NodeMigration") => cluster.migrations.push(typed(object)?),
+        ("ops.keelson.dev/v1alpha1", "NodeDrain") => cluster.drains.push(typed(object)?),
+        _ if version.starts_with("ops.keelson.dev/") => {
+            return Err(format!("there is no such kind in {version}"));
+        }
+        _ => return mistake(&object, version, kind).map_or(Ok(()), Err),
     }
     Ok(())
 }

@@ -6,7 +6,6 @@
 
 use jiff::Timestamp;
 
-use super::phase;
 use crate::api::{Condition, NodeDrain, NodeDrainStatus, NodePolicy, Phase};
 use crate::cluster::{Cluster, Node};
 
@@ -37,27 +36,18 @@ pub(super) fn all<'a>(cluster: &'a Cluster) -> Vec<Arrival<'a>> {
         let replaces = cluster.drains.iter().find(|drain| is_replaced_by(drain, name, created));
         Arrival { name, created, policy, counts, replaces }
     };
-    let is_of = |drain: &NodeDrain, node: &Node| {
-        drain
-            .status
-            .as_ref()
-            .and_then(|status| status.machine.as_ref())
-            .is_some_and(|machine| machine.uid == node.uid)
-    };
+    let is_of =
+        |drain: &NodeDrain, node: &Node| drain.machine().is_some_and(|machine| machine.uid == node.uid);
     let present = cluster.nodes.iter().filter_map(|node| {
-        let policy = match NodePolicy::selecting(&cluster.policies, &node.labels)[..] {
-            [policy] => policy.metadata.name.as_deref(),
-            _ => None,
-        };
+        let policy = NodePolicy::governing(&cluster.policies, &node.labels);
+        let policy = policy.and_then(|policy| policy.metadata.name.as_deref());
         let counts = node.is_available()
-            || cluster.drains.iter().any(|drain| phase(drain).is_running() && is_of(drain, node));
+            || cluster.drains.iter().any(|drain| drain.phase().is_running() && is_of(drain, node));
         Some(arrival(&node.name, node.created?, policy, counts))
     });
-    let removed = cluster.drains.iter().filter_map(|drain| {
-        let status = drain
-            .status
-            .as_ref()
-            .filter(|status| matches!(status.progress.phase, Phase::Settling | Phase::Done))?;
+    let removed =
+        cluster.statuses().filter(|(drain, _)| matches!(drain.phase(), Phase::Settling | Phase::Done));
+    let removed = removed.filter_map(|(drain, status)| {
         let created =
             status.conditions.iter().find(|condition| condition.kind == REGISTERED)?.last_transition_time;
         Some(arrival(&drain.spec.node, created, status.policy.as_deref(), true))

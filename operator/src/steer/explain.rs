@@ -4,7 +4,7 @@
 use jiff::Timestamp;
 
 use super::order::kept_for_others;
-use super::{Change, Limits, name_of, open_drain, phase};
+use super::{Change, Limits, name_of};
 use crate::api::{Condition, Held, Late, NodeDrain, NodeDrainStatus, Phase, WAITING};
 use crate::cluster::{Cluster, LOCAL_DATA};
 use crate::drain::{MachineEnds, Order, Overdue, REFUSED, Step};
@@ -58,12 +58,12 @@ pub(super) fn of_node(node: &NodePlan) -> Option<Wait> {
 /// Status updates for drains that are not running.
 pub(super) fn pending(cluster: &Cluster, plan: &Plan, now: Timestamp) -> Vec<Change> {
     let waiting = cluster.drains.iter().filter(|drain| {
-        matches!(phase(drain), Phase::Pending | Phase::Undone) && drain.metadata.deletion_timestamp.is_none()
+        matches!(drain.phase(), Phase::Pending | Phase::Undone) && drain.metadata.deletion_timestamp.is_none()
     });
     let changes = waiting.filter_map(|drain| {
-        let node = cluster.nodes.iter().find(|node| node.name == drain.spec.node)?;
+        let node = cluster.node(&drain.spec.node)?;
         let planned = plan.nodes.iter().find(|planned| planned.node == node.name)?;
-        let other = open_drain(cluster, node).map(name_of).filter(|name| *name != name_of(drain));
+        let other = cluster.open_drain(node).map(name_of).filter(|name| *name != name_of(drain));
         let wait = match (other, &planned.turn) {
             (Some(other), _) => Wait::new("OtherDrain", format!("NodeDrain {other} handles this node")),
             (None, Turn::Running { .. }) => Wait::new("OtherDrain", planned.reasons.join("; ")),
@@ -72,7 +72,7 @@ pub(super) fn pending(cluster: &Cluster, plan: &Plan, now: Timestamp) -> Vec<Cha
         let old = drain.status.clone().unwrap_or_default();
         let mut status = old.clone();
         // An undone drain keeps the pods that held it.
-        if phase(drain) == Phase::Pending {
+        if drain.phase() == Phase::Pending {
             let is_blocked = planned.turn == Turn::Blocked;
             status.held = held(planned.pods.iter().filter(|pod| is_blocked && pod.fate.bars_node()));
         }
@@ -180,7 +180,7 @@ impl Stepped<'_> {
     }
 
     fn why_not_terminated(&self) -> (&'static str, String) {
-        let node = self.cluster.nodes.iter().find(|node| node.name == self.order.node);
+        let node = self.cluster.node(&self.order.node);
         if let Some(mark) = node.and_then(|node| kept_for_others(self.drain, node)) {
             return ("OtherTool", format!("is drained; the machine is left to the tool that set {mark}"));
         }

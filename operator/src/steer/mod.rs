@@ -19,8 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::api::{
-    Cause, CauseKind, Machine, NodeDrain, NodeDrainStatus, NodeMigrationStatus, NodePolicyStatus, Phase,
-    Share,
+    Cause, CauseKind, Machine, NodeDrain, NodeDrainStatus, NodeMigrationStatus, NodePolicy, NodePolicyStatus,
+    Phase, Share,
 };
 use crate::cluster::{Cluster, Node};
 use crate::drain::{Lock, REFUSED};
@@ -159,8 +159,8 @@ pub(crate) fn steer_with(
     let mut at = |time: Timestamp| look_again = Some(look_again.map_or(time, |sooner| sooner.min(time)));
 
     for node in &plan.nodes {
-        let found = cluster.nodes.iter().find(|found| found.name == node.node).expect("it was planned");
-        let drain = open_drain(cluster, found);
+        let found = cluster.node(&node.node).expect("it was planned");
+        let drain = cluster.open_drain(found);
         match &node.turn {
             Turn::Now => {
                 // Before the admission, since a termination time changes how the node is drained.
@@ -182,12 +182,12 @@ pub(crate) fn steer_with(
         // Delete a queued drain that its policy or migration no longer requests.
         if let Some(drain) = drain
             && node.causes.is_empty()
-            && !phase(drain).is_running()
+            && !drain.phase().is_running()
         {
             changes.extend(delete(drain));
         }
     }
-    for drain in cluster.drains.iter().filter(|drain| phase(drain).is_running() && is_undone(cluster, drain))
+    for drain in cluster.drains.iter().filter(|drain| drain.phase().is_running() && is_undone(cluster, drain))
     {
         changes.extend(delete(drain));
     }
@@ -205,11 +205,7 @@ pub(crate) fn steer_with(
         {
             changes.push(Change::Unlock { node: node.name.clone(), lock: Lock { since: now, ..lock } });
         }
-        let policy = match crate::api::NodePolicy::selecting(&cluster.policies, &node.labels)[..] {
-            [policy] => Some(policy),
-            _ => None,
-        };
-        let annotations = due::annotations(node, policy, now);
+        let annotations = due::annotations(node, NodePolicy::governing(&cluster.policies, &node.labels), now);
         if !annotations.is_empty() {
             changes.push(Change::Annotate { node: node.name.clone(), annotations });
         }
@@ -220,19 +216,8 @@ pub(crate) fn steer_with(
     Steering { plan, changes, look_again }
 }
 
-fn phase(drain: &NodeDrain) -> Phase {
-    drain.status.as_ref().map(|status| status.progress.phase).unwrap_or_default()
-}
-
 fn name_of(drain: &NodeDrain) -> String {
     drain.metadata.name.clone().unwrap_or_default()
-}
-
-/// The node's unfinished drain; the running one, if there are several.
-fn open_drain<'a>(cluster: &'a Cluster, node: &Node) -> Option<&'a NodeDrain> {
-    let of_node =
-        cluster.drains.iter().filter(|drain| drain.spec.node == node.name && !phase(drain).is_final());
-    of_node.max_by_key(|drain| phase(drain).is_running())
 }
 
 fn admit(
@@ -298,7 +283,7 @@ fn is_undone(cluster: &Cluster, drain: &NodeDrain) -> bool {
 /// its user, unless the machine has rebooted or been replaced.
 fn is_orphan(cluster: &Cluster, node: &Node, lock: &Lock) -> bool {
     let runs =
-        |drain: &NodeDrain| phase(drain).is_running() && drain.metadata.name.as_ref() == Some(&lock.by);
+        |drain: &NodeDrain| drain.phase().is_running() && drain.metadata.name.as_ref() == Some(&lock.by);
     let is_new = lock.uid != node.uid || lock.boot != node.boot_id;
     !cluster.drains.iter().any(runs) && (is_new || !lock.is_by_hand())
 }
@@ -306,12 +291,8 @@ fn is_orphan(cluster: &Cluster, node: &Node, lock: &Lock) -> bool {
 /// Breaks a possible deadlock: if several drains have all been blocked for long, the newest voluntary one is
 /// rolled back.
 fn give_way(cluster: &Cluster, now: Timestamp) -> Option<Change> {
-    let draining: Vec<(&NodeDrain, &NodeDrainStatus)> = cluster
-        .drains
-        .iter()
-        .filter_map(|drain| Some((drain, drain.status.as_ref()?)))
-        .filter(|(_, status)| status.progress.phase == Phase::Draining)
-        .collect();
+    let draining: Vec<_> =
+        cluster.statuses().filter(|(_, status)| status.progress.phase == Phase::Draining).collect();
     let rests = |status: &NodeDrainStatus| {
         let moved_at = status.progress.moved_at.unwrap_or(now);
         // Undoing another drain does not change what a webhook responds, or a PDB that never allows anything.
@@ -322,8 +303,7 @@ fn give_way(cluster: &Cluster, now: Timestamp) -> Option<Change> {
     if draining.len() < 2 || !draining.iter().all(|(_, status)| rests(status)) {
         return None;
     }
-    let ends_anyway = |cause: &Cause| cause.kind == CauseKind::Interruption || cause.gone_at.is_some();
-    let voluntary = draining.into_iter().filter(|(drain, _)| !drain.spec.causes.iter().any(ends_anyway));
+    let voluntary = draining.into_iter().filter(|(drain, _)| !drain.is_involuntary());
     let (drain, status) = voluntary.max_by_key(|(_, status)| status.progress.since)?;
     let status = NodeDrainStatus {
         progress: status.progress.to(Phase::Undoing, now),
@@ -336,9 +316,8 @@ fn give_way(cluster: &Cluster, now: Timestamp) -> Option<Change> {
 /// Deletes the finished drains that exceed the history's age limit, or its count limit per policy.
 fn forget(cluster: &Cluster, now: Timestamp) -> Vec<Change> {
     let mut over: BTreeMap<Option<&str>, Vec<(Timestamp, &NodeDrain)>> = BTreeMap::new();
-    for drain in &cluster.drains {
-        let status = drain.status.as_ref().filter(|status| status.progress.phase.is_final());
-        if let Some((status, since)) = status.and_then(|status| Some((status, status.progress.since?))) {
+    for (drain, status) in cluster.statuses().filter(|(drain, _)| drain.phase().is_final()) {
+        if let Some(since) = status.progress.since {
             over.entry(status.policy.as_deref()).or_default().push((since, drain));
         }
     }

@@ -3,16 +3,16 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::{Change, delete, name_of, phase};
+use super::{Change, delete, name_of};
 use crate::api::{Cause, NodeDrain, Phase};
 use crate::cluster::{Cluster, Node, STALE_NOTICES};
 
 pub(super) fn changes(cluster: &Cluster, now: Timestamp) -> Vec<Change> {
     let of_drains = cluster.drains.iter().filter_map(|drain| {
-        let node = cluster.nodes.iter().find(|node| node.name == drain.spec.node)?;
-        let machine = drain.status.as_ref().and_then(|status| status.machine.as_ref());
-        let is_same = machine.is_some_and(|machine| machine.uid == node.uid && machine.boot == node.boot_id);
-        if !is_same || matches!(phase(drain), Phase::Terminating | Phase::Removing | Phase::Settling) {
+        let node = cluster.node(&drain.spec.node)?;
+        if !node.is_machine_of(drain)
+            || matches!(drain.phase(), Phase::Terminating | Phase::Removing | Phase::Settling)
+        {
             return None;
         }
         if drain.spec.causes.iter().all(|cause| node.has_withdrawn(cause)) {
@@ -25,7 +25,7 @@ pub(super) fn changes(cluster: &Cluster, now: Timestamp) -> Vec<Change> {
 }
 
 fn changed(drain: &NodeDrain, causes: Vec<Cause>) -> Option<Change> {
-    (causes != drain.spec.causes && !phase(drain).is_final())
+    (causes != drain.spec.causes && !drain.phase().is_final())
         .then(|| Change::AddCauses { drain: name_of(drain), causes })
 }
 

@@ -13,7 +13,7 @@ use crate::plan::due;
 #[must_use]
 pub fn order(drain: &NodeDrain, cluster: &Cluster, limits: Limits, now: Timestamp) -> Order {
     let (spec, status) = (&drain.spec, drain.status.clone().unwrap_or_default());
-    let node = cluster.nodes.iter().find(|node| node.name == spec.node);
+    let node = cluster.node(&spec.node);
     let policy = policy(cluster, status.policy.as_deref(), node);
     let deadline = spec.deadline.or(policy.map(|policy| policy.spec.deadline)).unwrap_or_default();
     let causes: Vec<&Cause> =
@@ -68,10 +68,7 @@ fn policy<'a>(cluster: &'a Cluster, noted: Option<&str>, node: Option<&Node>) ->
     let noted = noted.and_then(|name| {
         cluster.policies.iter().find(|policy| policy.metadata.name.as_deref() == Some(name))
     });
-    noted.or_else(|| match NodePolicy::selecting(&cluster.policies, &node?.labels).as_slice() {
-        [policy] => Some(*policy),
-        _ => None,
-    })
+    noted.or_else(|| NodePolicy::governing(&cluster.policies, &node?.labels))
 }
 
 /// Whether all causes are migrations whose requirements the node now meets.
@@ -88,26 +85,24 @@ fn is_as_desired(drain: &NodeDrain, cluster: &Cluster, node: &Node, now: Timesta
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use serde_json::{Value, from_value, json};
 
     use super::*;
+
+    /// The order for a drain whose node and policy do not exist.
+    fn order_of(causes: Value, status: Value, may_force: bool, now: Timestamp) -> Order {
+        let drain = json!({
+            "apiVersion": "ops.keelson.dev/v1alpha1", "kind": "NodeDrain", "metadata": {"name": "d"},
+            "spec": {"node": "n", "causes": causes}, "status": status,
+        });
+        let limits = Limits { max_unavailable: "50%".parse().expect("a share"), may_force, errors: 3 };
+        order(&from_value(drain).expect("a drain"), &Cluster::default(), limits, now)
+    }
 
     /// A machine that was to be turned off when its policy was deleted stood half gone for ever.
     #[test]
     fn a_machine_that_is_being_turned_off_needs_no_policy() {
-        let limits = Limits {
-            max_unavailable: from_value(json!("50%")).expect("a share"),
-            may_force: false,
-            errors: 3,
-        };
-        let ends = |status| {
-            let drain = json!({
-                "apiVersion": "ops.keelson.dev/v1alpha1", "kind": "NodeDrain", "metadata": {"name": "d"},
-                "spec": {"node": "n", "causes": []}, "status": status,
-            });
-            let drain = from_value(drain).expect("a drain");
-            order(&drain, &Cluster::default(), limits, Timestamp::UNIX_EPOCH).machine_ends
-        };
+        let ends = |status| order_of(json!([]), status, false, Timestamp::UNIX_EPOCH).machine_ends;
         let by = MachineEnds::ByProvider("gce".to_owned());
         assert_eq!(ends(json!({"phase": "Terminating", "policy": "gone", "provider": "gce"})), by);
         assert_eq!(ends(json!({"phase": "Draining", "policy": "gone"})), MachineEnds::ByHand);
@@ -115,19 +110,10 @@ mod tests {
 
     #[test]
     fn an_end_that_was_over_before_the_drain_began_hurries_no_pods() {
-        let limits = Limits {
-            max_unavailable: from_value(json!("50%")).expect("a share"),
-            may_force: true,
-            errors: 3,
-        };
         for (gone_at, is_forced) in [("2026-12-17T11:59:00Z", false), ("2026-12-17T12:02:00Z", true)] {
-            let drain = json!({
-                "apiVersion": "ops.keelson.dev/v1alpha1", "kind": "NodeDrain", "metadata": {"name": "d"},
-                "spec": {"node": "n", "causes": [{"kind": "Interruption", "goneAt": gone_at}]},
-                "status": {"phase": "Draining", "begunAt": "2026-12-17T12:00:00Z"},
-            });
-            let now = "2026-12-17T12:10:00Z".parse().expect("a time");
-            let order = order(&from_value(drain).expect("a drain"), &Cluster::default(), limits, now);
+            let causes = json!([{"kind": "Interruption", "goneAt": gone_at}]);
+            let status = json!({"phase": "Draining", "begunAt": "2026-12-17T12:00:00Z"});
+            let order = order_of(causes, status, true, "2026-12-17T12:10:00Z".parse().expect("a time"));
             assert_eq!(
                 (order.gone_at.is_some(), order.overdue == Overdue::Force),
                 (is_forced, is_forced),

@@ -10,18 +10,14 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 
 use super::arrivals::{self, Arrival};
-use super::{Change, Wait, name_of, phase};
+use super::{Change, Wait, name_of};
 use crate::api::{NodeDrain, NodeDrainStatus, Phase};
 use crate::cluster::Cluster;
 use crate::plan::replacement;
 
 fn settling(cluster: &Cluster) -> Vec<(&NodeDrain, &NodeDrainStatus)> {
-    let mut settling: Vec<_> = cluster
-        .drains
-        .iter()
-        .filter(|drain| phase(drain) == Phase::Settling)
-        .filter_map(|drain| Some((drain, drain.status.as_ref()?)))
-        .collect();
+    let mut settling: Vec<_> =
+        cluster.statuses().filter(|(drain, _)| drain.phase() == Phase::Settling).collect();
     settling.sort_by_key(|(_, status)| status.progress.since);
     settling
 }

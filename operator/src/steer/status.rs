@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::{Change, Wait, explain, phase};
+use super::{Change, Wait, explain};
 use crate::api::{
-    CauseKind, Condition, MigrationPhase, NodeDrain, NodeMigration, NodeMigrationStatus, NodePolicy,
-    NodePolicyStatus, Phase, WAITING,
+    Condition, MigrationPhase, NodeDrain, NodeMigration, NodeMigrationStatus, NodePolicy, NodePolicyStatus,
+    Phase, WAITING,
 };
 use crate::cluster::{Cluster, LOCAL_DATA};
 use crate::desired::Opinion;
@@ -32,10 +32,7 @@ pub(super) fn policies(
         let nodes = || plan.nodes.iter().filter(|node| node.policy.as_ref() == Some(&name));
         let turns = |wanted: fn(&Turn) -> bool| number(nodes().filter(|node| wanted(&node.turn)).count());
         let drains = |wanted: Phase| {
-            let ours = |drain: &&NodeDrain| {
-                drain.status.as_ref().is_some_and(|status| status.policy.as_ref() == Some(&name))
-            };
-            number(cluster.drains.iter().filter(ours).filter(|drain| phase(drain) == wanted).count())
+            number(cluster.statuses_in(Some(&name)).filter(|(drain, _)| drain.phase() == wanted).count())
         };
         let old = policy.status.clone().unwrap_or_default();
         let mut conditions = old.conditions.clone();
@@ -98,8 +95,7 @@ pub(super) fn policies(
 /// Finds a drain that counts against the budget of `policy` until a user intervenes. Returns its node's name
 /// and its `Waiting` condition.
 fn held_by_machine<'a>(cluster: &'a Cluster, policy: &str) -> Option<(&'a str, &'a Condition)> {
-    cluster.drains.iter().find_map(|drain| {
-        let status = drain.status.as_ref().filter(|status| status.policy.as_deref() == Some(policy))?;
+    cluster.statuses_in(Some(policy)).find_map(|(drain, status)| {
         let wait = status
             .conditions
             .iter()
@@ -124,7 +120,7 @@ fn late<'a>(
     let budget = policy.spec.budget;
     let at_once = budget.max_unavailable.at_least_one(number(ends.len())) + budget.over_budget;
     let lasts =
-        median(cluster, policy.metadata.name.as_ref()).unwrap_or(policy.spec.deadline.after.duration());
+        median(cluster, policy.metadata.name.as_deref()).unwrap_or(policy.spec.deadline.after.duration());
     let late = ends.iter().enumerate().find(|(place, (at_latest, _))| {
         let rounds = i32::try_from(number(*place) / at_once.max(1)).unwrap_or(i32::MAX);
         now.checked_add(lasts.saturating_mul(rounds)).is_ok_and(|begins| begins > *at_latest)
@@ -138,13 +134,11 @@ fn late<'a>(
 }
 
 /// The median duration of a policy's drains, from admission to completion.
-fn median(cluster: &Cluster, policy: Option<&String>) -> Option<SignedDuration> {
+fn median(cluster: &Cluster, policy: Option<&str>) -> Option<SignedDuration> {
     let mut lasted: Vec<SignedDuration> = cluster
-        .drains
-        .iter()
-        .filter_map(|drain| drain.status.as_ref())
-        .filter(|status| status.progress.phase == Phase::Done && status.policy.as_ref() == policy)
-        .filter_map(|status| Some(status.progress.since?.duration_since(status.progress.begun_at?)))
+        .statuses_in(policy)
+        .filter(|(drain, _)| drain.phase() == Phase::Done)
+        .filter_map(|(_, status)| Some(status.progress.since?.duration_since(status.progress.begun_at?)))
         .collect();
     lasted.sort_unstable();
     lasted.get(lasted.len() / 2).copied()
@@ -214,11 +208,7 @@ fn count(cluster: &Cluster, plan: &Plan, migration: &NodeMigration, now: Timesta
         ..NodeMigrationStatus::default()
     };
     for node in &cluster.nodes {
-        let policy = match NodePolicy::selecting(&cluster.policies, &node.labels).as_slice() {
-            [policy] => Some(*policy),
-            _ => None,
-        };
-        if !due::concerns(migration, node, policy) {
+        if !due::concerns(migration, node, NodePolicy::governing(&cluster.policies, &node.labels)) {
             continue;
         }
         status.nodes += 1;
@@ -232,7 +222,7 @@ fn count(cluster: &Cluster, plan: &Plan, migration: &NodeMigration, now: Timesta
         };
         *place += 1;
     }
-    let settling = drains_of(cluster, migration).filter(|drain| phase(drain) == Phase::Settling);
+    let settling = drains_of(cluster, migration).filter(|drain| drain.phase() == Phase::Settling);
     status.draining += number(settling.count());
     let open = status.due + status.draining + status.blocked + status.unknown;
     status.phase = match (status.nodes, open) {
@@ -245,10 +235,7 @@ fn count(cluster: &Cluster, plan: &Plan, migration: &NodeMigration, now: Timesta
 }
 
 fn drains_of<'a>(cluster: &'a Cluster, migration: &NodeMigration) -> impl Iterator<Item = &'a NodeDrain> {
-    cluster.drains.iter().filter(|drain| {
-        let mut causes = drain.spec.causes.iter();
-        causes.any(|cause| cause.kind == CauseKind::Migration && cause.by == migration.metadata.name)
-    })
+    cluster.drains.iter().filter(|drain| drain.is_for(migration.metadata.name.as_ref()))
 }
 
 /// The reason why a migration's next node waits.
@@ -299,7 +286,7 @@ fn eta(
     now: Timestamp,
 ) -> Option<Timestamp> {
     let rounds = (status.due + status.draining).div_ceil(status.draining.max(1));
-    let lasts = median(cluster, migration.spec.policy.as_ref())?;
+    let lasts = median(cluster, migration.spec.policy.as_deref())?;
     let is_known = status.phase == MigrationPhase::Running && rounds > 0;
     is_known.then(|| now.checked_add(lasts.saturating_mul(i32::try_from(rounds).ok()?)).ok())?
 }
