@@ -78,19 +78,13 @@ impl World {
             node: Some(node.to_owned()),
             phase: PodPhase::Running,
             ready,
-            homeless_since: None,
-            gone_by: None,
             grace: GRACE,
-            finalizers: Vec::new(),
             controller: Some(Controller {
                 api_version: "apps/v1".to_owned(),
                 kind: "ReplicaSet".to_owned(),
                 name: app.to_owned(),
             }),
-            is_mirror: false,
-            has_empty_dir: false,
-            claims: Vec::new(),
-            opt_out: None,
+            ..k8s_openapi::api::core::v1::Pod::default().into()
         });
         uid
     }

@@ -217,33 +217,27 @@ fn yaml<T: for<'a> Deserialize<'a>>(text: &str) -> T {
     serde_saphyr::from_str(text).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
+/// What `keelson-operator plan` prints for these arguments.
+fn plan_text(
+    cluster: &Cluster,
+    by_hand: &str,
+    at: Timestamp,
+    max_unavailable: &str,
+    all_pods: bool,
+) -> String {
+    let by_hand = by_hand.split_whitespace().map(str::to_owned).collect();
+    let max_unavailable = max_unavailable.parse().expect("a share");
+    let plan = plan(cluster, &Question { at, by_hand, max_unavailable, may_force: true });
+    PlanText { plan: &plan, all_pods }.to_string()
+}
+
 /// Runs one line of a script, and returns its output.
 fn run(cluster: &mut Cluster, line: &str) -> String {
     let (command, rest) = line.split_once(' ').unwrap_or((line, ""));
-    let question = |by_hand: &str, at| Question {
-        at,
-        by_hand: by_hand.split_whitespace().map(str::to_owned).collect(),
-        max_unavailable: "100%".parse().expect("a share"),
-        may_force: true,
-    };
     let objects = match command {
-        "plan" => {
-            let plan = plan(cluster, &question(rest, now()));
-            return PlanText { plan: &plan, all_pods: false }.to_string();
-        }
-        "plan-with" => {
-            let max_unavailable = rest.parse().expect("a share");
-            let plan = plan(cluster, &Question { max_unavailable, ..question("", now()) });
-            return PlanText { plan: &plan, all_pods: false }.to_string();
-        }
-        "plan-at" => {
-            let plan = plan(cluster, &question("", rest.parse().expect("a time")));
-            return PlanText { plan: &plan, all_pods: false }.to_string();
-        }
-        "pods-of" => {
-            let plan = plan(cluster, &question(rest, now()));
-            return PlanText { plan: &plan, all_pods: true }.to_string();
-        }
+        "plan" | "pods-of" => return plan_text(cluster, rest, now(), "100%", command == "pods-of"),
+        "plan-with" => return plan_text(cluster, "", now(), rest, false),
+        "plan-at" => return plan_text(cluster, "", rest.parse().expect("a time"), "100%", false),
         "steer" => {
             let limits = Limits {
                 max_unavailable: "100%".parse().expect("a share"),
@@ -334,14 +328,7 @@ fn the_documents_show_what_the_example_prints() {
     let (_, rest) = document.split_once("```text\n").expect("it shows an output");
     let (shown, _) = rest.split_once("```").expect("the output ends");
     let cluster = manifests::read(&[folder.join("examples/shop.yaml")]).expect("it can be read");
-    let question = Question {
-        at: now(),
-        by_hand: Vec::new(),
-        max_unavailable: "10%".parse().expect("a share"),
-        may_force: true,
-    };
-    let plan = plan(&cluster, &question);
-    assert_eq!(shown, PlanText { plan: &plan, all_pods: false }.to_string());
+    assert_eq!(shown, plan_text(&cluster, "", now(), "10%", false));
 }
 
 #[test]

@@ -3,123 +3,16 @@
 
 mod drains;
 mod fleet;
+mod harness;
 pub(crate) mod sim;
 
-use std::rc::Rc;
 use std::time::Duration;
 
-use operator::control::{Clock, Controller};
-use operator::metrics::Metrics;
-use operator::provider::Providers;
-use operator::report::Report;
 use operator::run::Replica;
-use operator::steer::Limits;
 use serde_json::{Value, json};
+
+use harness::*;
 use sim::{Cluster, Id};
-
-fn controller(cluster: &Cluster, may_force: bool) -> Controller {
-    let world = cluster.clone();
-    // The API server's times are whole seconds; a real clock is not.
-    let clock: Clock = Rc::new(move || world.with(|world| world.now()) + Duration::from_millis(600));
-    let told = cluster.clone();
-    let lines = Rc::new(move |line: &Value| told.with(|world| world.told.push(line.to_string())));
-    let limits = Limits { max_unavailable: "50%".parse().expect("a share"), may_force, errors: 10 };
-    let client = cluster.client();
-    let knows_no_machine = tower::service_fn(|_| async {
-        http::Response::builder().status(404).body(kube::client::Body::empty())
-    });
-    let providers = Providers::default()
-        .and_webhook("cloud", cluster.provider())
-        .and_webhook("elsewhere", kube::Client::new(knows_no_machine, "default"));
-    let report = Report::new(Rc::clone(&clock), lines, "test");
-    Controller::new(client, clock, limits, providers, report, Rc::new(Metrics::default()))
-}
-
-/// Runs an operator for `seconds` or until `is_over`, then kills it. Returns whether `is_over` held.
-async fn operate(
-    cluster: &Cluster,
-    may_force: bool,
-    seconds: u64,
-    is_over: impl Fn(&Cluster) -> bool,
-) -> bool {
-    let controller = controller(cluster, may_force);
-    let over = async {
-        for _ in 0..seconds {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            if is_over(cluster) {
-                return true;
-            }
-        }
-        false
-    };
-    tokio::select! {
-        // A fixed polling order makes each seed reproducible.
-        biased;
-        () = cluster.live() => unreachable!("it lives for ever"),
-        () = controller.lead() => unreachable!("it never ends"),
-        () = controller.watch() => unreachable!("it never ends"),
-        over = over => over,
-    }
-}
-
-fn policy(cluster: &Cluster, spec: Value) {
-    cluster.with(|world| {
-        world.put(
-            &Id::new("nodepolicies", "", "web"),
-            json!({ "metadata": { "generation": 1 }, "spec": spec }),
-        );
-    });
-}
-
-fn migration(cluster: &Cluster) {
-    let desired = json!([{ "trait": "kernel", "operator": "Ge", "values": ["6.8.0-101"] }]);
-    let object = json!({ "metadata": { "generation": 1 }, "spec": { "desired": desired } });
-    cluster.with(|world| world.put(&Id::new("nodemigrations", "", "kernel"), object));
-}
-
-/// A cluster of `count` nodes in three zones, all with the old kernel.
-fn with_nodes(seed: u64, count: usize) -> Cluster {
-    let cluster = Cluster::new(seed);
-    cluster.with(|world| {
-        for number in 0..count {
-            let labels = json!({ "topology.kubernetes.io/zone": format!("zone-{}", number % 3) });
-            world.add_node(&format!("node-{number}"), &labels, "6.8.0-48", &format!("old-{number}"));
-        }
-    });
-    cluster
-}
-
-fn get(cluster: &Cluster, kind: &str, name: &str) -> Value {
-    cluster.with(|world| world.objects.get(&Id::new(kind, "", name)).cloned().unwrap_or(Value::Null))
-}
-
-fn all(cluster: &Cluster, kind: &str) -> Vec<Value> {
-    let of_kind = |(id, object): (&Id, &Value)| (id.kind == kind).then(|| object.clone());
-    cluster.with(|world| world.objects.iter().filter_map(of_kind).collect())
-}
-
-/// Describes the cluster's state, for failure messages.
-fn summary(cluster: &Cluster) -> String {
-    let drains = all(cluster, "nodedrains").into_iter().map(|drain| {
-        let (name, status) = (&drain["metadata"]["name"], &drain["status"]);
-        format!("{name} {} {} {}\n", status["phase"], status["since"], status["message"])
-    });
-    let nodes = all(cluster, "nodes").into_iter().map(|node| {
-        let (name, spec) = (&node["metadata"]["name"], &node["spec"]);
-        format!(
-            "{name} {} {} {}\n",
-            spec["providerID"], spec["unschedulable"], node["metadata"]["annotations"]
-        )
-    });
-    let status = get(cluster, "nodemigrations", "kernel")["status"].to_string();
-    let told =
-        cluster.with(|world| world.told.iter().rev().take(50).rev().cloned().collect::<Vec<_>>().join("\n"));
-    format!("{}{}{status}\n{told}", drains.collect::<String>(), nodes.collect::<String>())
-}
-
-fn is_completed(cluster: &Cluster) -> bool {
-    get(cluster, "nodemigrations", "kernel")["status"]["phase"] == "Completed"
-}
 
 #[tokio::test(start_paused = true)]
 async fn a_migration_replaces_all_nodes_within_its_budget() {
@@ -131,11 +24,7 @@ async fn a_migration_replaces_all_nodes_within_its_budget() {
     });
     policy(&cluster, json!({ "provider": "cloud", "budget": { "maxUnavailable": 2, "maxPerZone": 1 } }));
     migration(&cluster);
-    assert!(
-        operate(&cluster, true, 20_000, is_completed).await,
-        "{}",
-        get(&cluster, "nodemigrations", "kernel")
-    );
+    expect(&cluster, true, 20_000, is_completed).await;
     cluster.with(|world| {
         assert_eq!(world.terminated.len(), 12);
         assert!(world.away_most <= 2, "{} were away at once", world.away_most);
@@ -196,14 +85,14 @@ async fn what_never_goes_blocks_its_node_only_and_force_ends_it() {
         let status = &get(cluster, "nodemigrations", "kernel")["status"];
         status["blocked"] == 1 && status["asDesired"] == 3 && status["draining"] == 0
     };
-    assert!(operate(&cluster, true, 20_000, stuck).await, "{}", summary(&cluster));
+    expect(&cluster, true, 20_000, stuck).await;
     cluster.with(|world| assert!(world.deleted_by_force.is_empty()));
     // The policy now forces deletion after the deadline, but only if the operator is allowed to force.
     let deadline = json!({ "after": "10m", "late": "Force" });
     policy(&cluster, json!({ "provider": "cloud", "deadline": deadline }));
     assert!(!operate(&cluster, false, 3_000, is_completed).await, "it was not allowed to");
     cluster.with(|world| assert!(world.deleted_by_force.is_empty()));
-    assert!(operate(&cluster, true, 3_000, is_completed).await, "{}", summary(&cluster));
+    expect(&cluster, true, 3_000, is_completed).await;
     cluster.with(|world| assert_eq!(world.deleted_by_force.len(), 1, "{:?}", world.deleted_by_force));
 }
 
@@ -216,13 +105,8 @@ async fn a_provider_that_fails_is_left_alone_and_its_pool_begins_nothing_until_i
     });
     policy(&cluster, json!({ "provider": "cloud", "budget": { "maxUnavailable": 3, "maxPerZone": 1 } }));
     migration(&cluster);
-    let degraded = |cluster: &Cluster| {
-        let policy = get(cluster, "nodepolicies", "web");
-        let conditions = policy["status"]["conditions"].as_array().cloned().unwrap_or_default();
-        conditions.into_iter().find(|condition| condition["type"] == "Degraded")
-    };
     assert!(!operate(&cluster, true, 3_600, |_| false).await);
-    let condition = degraded(&cluster).expect("it has been judged");
+    let condition = pool_condition(&cluster, "Degraded");
     assert_eq!(condition["status"], "True", "{condition}");
     assert!(
         condition["message"].as_str().expect("a text").starts_with("provider cloud fails"),
@@ -234,8 +118,8 @@ async fn a_provider_that_fails_is_left_alone_and_its_pool_begins_nothing_until_i
         assert!(world.away_most <= 3, "{} were away at once", world.away_most);
         world.provider_fails = false;
     });
-    assert!(operate(&cluster, true, 20_000, is_completed).await, "{}", summary(&cluster));
-    assert_eq!(degraded(&cluster).expect("it has been judged")["status"], "False");
+    expect(&cluster, true, 20_000, is_completed).await;
+    assert_eq!(pool_condition(&cluster, "Degraded")["status"], "False");
 }
 
 #[tokio::test(start_paused = true)]
@@ -247,17 +131,11 @@ async fn a_webhook_that_denies_evictions_is_no_failure_of_the_api_server() {
     });
     for node in 0..3 {
         let spec = json!({ "node": format!("node-{node}"), "causes": [{ "kind": "Manual" }] });
-        cluster.with(|world| {
-            world.put(&Id::new("nodedrains", "", &format!("by-me-{node}")), json!({ "spec": spec }))
-        });
+        put(&cluster, "nodedrains", &format!("by-me-{node}"), json!({ "spec": spec }));
     }
     assert!(!operate(&cluster, true, 600, |_| false).await);
-    cluster.with(|world| {
-        let is_denied = |line: &String| line.contains("denied the request");
-        assert!(world.told.iter().any(is_denied), "nobody is told");
-        let fails = world.told.iter().find(|line| line.contains("the API server fails"));
-        assert_eq!(fails, None);
-    });
+    assert!(has_logged(&cluster, "denied the request"), "nobody is told");
+    assert!(!has_logged(&cluster, "the API server fails"), "{}", summary(&cluster));
 }
 
 #[tokio::test(start_paused = true)]
@@ -267,7 +145,7 @@ async fn an_operator_that_only_observes_rests_though_something_is_due() {
     let since = (sim::BEGIN - jiff::SignedDuration::from_hours(1)).to_string();
     let status = json!({ "phase": "Settling", "begunAt": since, "since": since });
     let drain = json!({ "spec": spec, "status": status });
-    cluster.with(|world| world.put(&Id::new("nodedrains", "", "by-me"), drain));
+    put(&cluster, "nodedrains", "by-me", drain);
     let controller = controller(&cluster, true);
     tokio::select! {
         biased;
@@ -276,7 +154,7 @@ async fn an_operator_that_only_observes_rests_though_something_is_due() {
         () = controller.watch() => {}
         () = tokio::time::sleep(Duration::from_secs(60)) => {}
     }
-    cluster.with(|world| assert!(world.told.iter().any(|line| line.contains("by-me is Done"))));
+    assert!(has_logged(&cluster, "by-me is Done"));
 }
 
 /// The CRDs of another release may admit objects that this one cannot parse.
@@ -286,7 +164,7 @@ async fn an_object_that_cannot_be_read_hides_no_others() {
     cluster.with(|world| world.run("web", 3, 2));
     let odd = |name: &str| {
         let object = json!({ "metadata": { "generation": 1 }, "spec": { "expireAfter": "7 moons" } });
-        cluster.with(|world| world.put(&Id::new("nodepolicies", "", name), object));
+        put(&cluster, "nodepolicies", name, object);
     };
     odd("one");
     let policies = |cluster: &Cluster| {
@@ -294,39 +172,33 @@ async fn an_object_that_cannot_be_read_hides_no_others() {
         all(cluster, "nodepolicies").iter().any(known)
     };
     assert!(!operate(&cluster, true, 60, policies).await);
-    let (add, begun) = (cluster.clone(), std::cell::Cell::new(false));
-    let is_over = move |cluster: &Cluster| {
+    let begun = std::cell::Cell::new(false);
+    let is_over = |cluster: &Cluster| {
         if !begun.replace(true) {
             odd("other");
-            policy(&add, json!({ "provider": "cloud" }));
-            migration(&add);
+            policy(cluster, json!({ "provider": "cloud" }));
+            migration(cluster);
         }
         is_completed(cluster)
     };
-    assert!(operate(&cluster, true, 20_000, is_over).await, "{}", summary(&cluster));
-    cluster.with(|world| {
-        assert_eq!(world.terminated.len(), 3);
-        assert!(world.told.iter().any(|line| line.contains("7 moons")), "nobody is told");
-    });
+    expect(&cluster, true, 20_000, is_over).await;
+    assert_eq!(terminated(&cluster), 3);
+    assert!(has_logged(&cluster, "7 moons"), "nobody is told");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_that_somebody_makes_waits_for_hands_and_is_undone_when_it_is_deleted() {
     let cluster = with_nodes(4, 3);
     cluster.with(|world| world.run("web", 6, 6));
-    let id = Id::new("nodedrains", "", "by-me");
     let spec = json!({ "node": "node-1", "causes": [{ "kind": "Manual" }] });
-    cluster.with(|world| world.put(&id, json!({ "spec": spec })));
+    put(&cluster, "nodedrains", "by-me", json!({ "spec": spec }));
     let drained = |cluster: &Cluster| get(cluster, "nodedrains", "by-me")["status"]["phase"] == "Drained";
-    assert!(operate(&cluster, true, 600, drained).await, "{}", summary(&cluster));
+    expect(&cluster, true, 600, drained).await;
     assert_eq!(get(&cluster, "nodes", "node-1")["spec"]["unschedulable"], true);
-    cluster.with(|world| {
-        let mut drain = world.objects[&id].clone();
-        drain["metadata"]["deletionTimestamp"] = world.now().to_string().into();
-        world.put(&id, drain);
-    });
+    let now = cluster.with(|world| world.now()).to_string();
+    patch(&cluster, "nodedrains", "by-me", json!({ "metadata": { "deletionTimestamp": now } }));
     let gone = |cluster: &Cluster| get(cluster, "nodedrains", "by-me").is_null();
-    assert!(operate(&cluster, true, 600, gone).await, "{}", summary(&cluster));
+    expect(&cluster, true, 600, gone).await;
     let node = get(&cluster, "nodes", "node-1");
     assert!(node["spec"]["unschedulable"].is_null(), "{node}");
     assert_eq!(node["metadata"]["annotations"], json!({}));
@@ -343,8 +215,7 @@ async fn preemptible_machines_are_drained_before_their_end_and_never_many_at_onc
         &cluster,
         json!({ "provider": "cloud", "lifetime": lifetime, "deadline": deadline, "budget": budget }),
     );
-    let all_gone = |cluster: &Cluster| cluster.with(|world| world.terminated.len() == 12);
-    assert!(operate(&cluster, true, 2 * 3600, all_gone).await, "{}", summary(&cluster));
+    expect(&cluster, true, 2 * 3600, |cluster| terminated(cluster) == 12).await;
     cluster.with(|world| assert!(world.away_most <= 3, "{} were away at once", world.away_most));
 }
 
@@ -354,36 +225,10 @@ async fn a_machine_that_is_taken_away_is_emptied_in_time() {
     cluster.with(|world| {
         world.run("web", 3, 1);
         world.run("store", 3, 0);
-        let id = Id::new("nodes", "", "node-2");
-        let mut node = world.objects[&id].clone();
-        let taints = node["spec"]["taints"].as_array_mut().expect("a list");
-        taints.push(json!({ "key": "ops.keelson.dev/interruption", "effect": "NoSchedule" }));
-        world.put(&id, node);
     });
-    let empty = |cluster: &Cluster| {
-        let on_it = |(id, pod): (&Id, &Value)| id.kind == "pods" && pod["spec"]["nodeName"] == "node-2";
-        !cluster.with(|world| world.objects.iter().any(on_it))
-    };
+    taint(&cluster, "node-2", &["ops.keelson.dev/interruption"]);
     assert!(!operate(&cluster, true, 3, |_| false).await);
-    assert!(operate(&cluster, true, 40, empty).await, "{}", summary(&cluster));
-}
-
-fn replica(cluster: &Cluster, name: &str) -> Replica {
-    replica_with(cluster, name, Providers::default().and_webhook("cloud", cluster.provider()))
-}
-
-fn replica_with(cluster: &Cluster, name: &str, providers: Providers) -> Replica {
-    let limits = Limits { max_unavailable: "50%".parse().expect("a share"), may_force: true, errors: 10 };
-    replica_within(cluster, name, providers, limits)
-}
-
-fn replica_within(cluster: &Cluster, name: &str, providers: Providers, limits: Limits) -> Replica {
-    let world = cluster.clone();
-    let clock: Clock = Rc::new(move || world.with(|world| world.now()));
-    let told = cluster.clone();
-    let lines = Rc::new(move |line: &Value| told.with(|world| world.told.push(line.to_string())));
-    let report = Report::new(Rc::clone(&clock), lines, name);
-    Replica::with(cluster.client(), limits, providers, name, "ops", clock, report)
+    expect(&cluster, true, 40, |cluster| pods_on(cluster, "node-2") == 0).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -417,18 +262,7 @@ async fn of_two_replicas_one_works_and_the_other_goes_on_when_it_dies() {
     // The leader crashes in the middle of its work, without releasing its lease.
     drop(one);
     assert!(!is_completed(&cluster));
-    let over = async {
-        while !is_completed(&cluster) {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-    };
-    tokio::select! {
-        biased;
-        () = cluster.live() => {}
-        () = other.run() => {}
-        () = over => {}
-        () = tokio::time::sleep(Duration::from_secs(3_600)) => panic!("{}", summary(&cluster)),
-    }
+    while_running(&cluster, &other, within(&cluster, 3_600, "the migration completes", is_completed)).await;
     assert!(leads(&other));
     cluster.with(|world| assert_eq!((world.terminated.len(), world.away_most), (5, 1)));
 }

@@ -12,126 +12,6 @@ use operator::run::Settings;
 
 use super::*;
 
-/// Runs an operator until `is_over`, which must happen within `seconds`.
-async fn expect(cluster: &Cluster, may_force: bool, seconds: u64, is_over: impl Fn(&Cluster) -> bool) {
-    assert!(operate(cluster, may_force, seconds, is_over).await, "{}", summary(cluster));
-}
-
-/// Runs `script` while one replica operates on the cluster.
-async fn while_running(cluster: &Cluster, replica: &Replica, script: impl Future<Output = ()>) {
-    tokio::select! {
-        biased;
-        () = cluster.live() => unreachable!("it never ends"),
-        () = replica.run() => unreachable!("it never ends"),
-        () = script => {}
-    }
-}
-
-async fn pass(seconds: u64) {
-    tokio::time::sleep(Duration::from_secs(seconds)).await;
-}
-
-/// Waits until `holds`, which must happen within `seconds`.
-async fn within(cluster: &Cluster, seconds: u64, what: &str, holds: impl Fn(&Cluster) -> bool) {
-    let start = tokio::time::Instant::now();
-    while !holds(cluster) {
-        assert!(start.elapsed().as_secs() < seconds, "not within {seconds} s: {what}\n{}", summary(cluster));
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-}
-
-fn has_logged(cluster: &Cluster, text: &str) -> bool {
-    cluster.with(|world| world.told.iter().any(|line| line.contains(text)))
-}
-
-async fn run_for(cluster: &Cluster, seconds: u64) {
-    operate(cluster, false, seconds, |_| false).await;
-}
-
-/// Runs `replicas` pods without a PDB on `node`, changed by the merge patch `template`. Replacements are
-/// scheduled freely.
-fn place(cluster: &Cluster, app: &str, replicas: usize, node: &str, mut template: Value) {
-    template["spec"]["nodeName"] = node.into();
-    cluster.with(|world| {
-        world.replicas.insert(app.to_owned(), replicas);
-        world.templates.insert(app.to_owned(), template);
-        world.tick();
-        world.templates.remove(app);
-    });
-}
-
-/// Adds a PDB to an app, and waits until its pods are ready.
-async fn protect(cluster: &Cluster, app: &str, unavailable: i64) {
-    cluster.with(|world| world.run(app, world.replicas[app], unavailable));
-    let _ = tokio::time::timeout(Duration::from_secs(60), cluster.live()).await;
-}
-
-fn patch(cluster: &Cluster, kind: &str, name: &str, patch: Value) {
-    let mut object = get(cluster, kind, name);
-    sim::merge(&mut object, &patch);
-    cluster.with(|world| world.put(&Id::new(kind, "", name), object));
-}
-
-/// Sets the node's taints other than the simulation's and the operator's own.
-fn taint(cluster: &Cluster, node: &str, keys: &[&str]) {
-    let mut taints = get(cluster, "nodes", node)["spec"]["taints"].as_array().cloned().expect("a list");
-    taints.retain(|taint| taint["key"] == "example.com/theirs" || taint["key"] == "ops.keelson.dev/draining");
-    taints.extend(keys.iter().map(|key| json!({ "key": key, "effect": "NoSchedule" })));
-    patch(cluster, "nodes", node, json!({ "spec": { "taints": taints } }));
-}
-
-fn reboot(cluster: &Cluster, node: &str) {
-    patch(cluster, "nodes", node, json!({ "status": { "nodeInfo": { "bootID": "rebooted" } } }));
-}
-
-fn request_drain(cluster: &Cluster, node: &str) {
-    let spec = json!({ "node": node, "causes": [{ "kind": "Manual" }] });
-    cluster.with(|world| world.put(&Id::new("nodedrains", "", node), json!({ "spec": spec })));
-}
-
-/// The status of the node's drain.
-fn status(cluster: &Cluster, node: &str) -> Value {
-    let drain = all(cluster, "nodedrains").into_iter().find(|drain| drain["spec"]["node"] == node);
-    drain.map_or(Value::Null, |drain| drain["status"].clone())
-}
-
-fn is_in(node: &'static str, phase: &'static str) -> impl Fn(&Cluster) -> bool {
-    move |cluster| status(cluster, node)["phase"] == phase
-}
-
-fn condition(status: &Value, kind: &str) -> Value {
-    let mut conditions = status["conditions"].as_array().into_iter().flatten();
-    conditions.find(|condition| condition["type"] == kind).cloned().unwrap_or(Value::Null)
-}
-
-fn waits_for(node: &'static str, reason: &'static str) -> impl Fn(&Cluster) -> bool {
-    move |cluster| condition(&status(cluster, node), "Waiting")["reason"] == reason
-}
-
-#[track_caller]
-fn assert_says(object: &Value, text: &str) {
-    assert!(
-        object["message"].as_str().is_some_and(|message| message.contains(text)),
-        "no {text:?} in {object}"
-    );
-}
-
-fn pods_on(cluster: &Cluster, node: &str) -> usize {
-    all(cluster, "pods").iter().filter(|pod| pod["spec"]["nodeName"] == node).count()
-}
-
-fn is_cordoned(cluster: &Cluster, node: &str) -> bool {
-    get(cluster, "nodes", node)["spec"]["unschedulable"] == true
-}
-
-fn evictions(cluster: &Cluster) -> usize {
-    cluster.with(|world| world.calls.get("POST pods").copied().unwrap_or(0))
-}
-
-fn terminated(cluster: &Cluster) -> usize {
-    cluster.with(|world| world.terminated.len())
-}
-
 const SPOT: &str = "aws-node-termination-handler/spot-itn";
 
 #[tokio::test(start_paused = true)]
@@ -159,7 +39,7 @@ async fn refused_evictions_are_reported_and_stop_no_other_drain() {
         assert!(waits_for("node-0", "EvictionRefused")(&cluster), "{}", summary(&cluster));
         assert_says(&status(&cluster, "node-0"), "guard.example.com");
         assert!(evictions(&cluster) <= 45 * 21 + 10, "{code}: {} evictions", evictions(&cluster));
-        cluster.with(|world| assert!(!world.told.iter().any(|line| line.contains("the API server fails"))));
+        assert!(!has_logged(&cluster, "the API server fails"));
     }
 }
 
@@ -315,10 +195,7 @@ async fn a_provider_error_shows_in_the_status_and_stops_no_other_machine() {
     expect(&cluster, false, 900 + 500, others_are_replaced).await;
     assert!(waits_for("node-0", "ProviderError")(&cluster), "{}", summary(&cluster));
     assert_says(&status(&cluster, "node-0"), "provider cloud failed to terminate node-0");
-    assert_eq!(
-        condition(&get(&cluster, "nodepolicies", "web")["status"], "Waiting")["reason"],
-        "ProviderError"
-    );
+    assert_eq!(pool_condition(&cluster, "Waiting")["reason"], "ProviderError");
 }
 
 #[tokio::test(start_paused = true)]
@@ -373,17 +250,10 @@ async fn whatever_waits_says_why_in_its_status_and_an_event() {
     for node in ["node-0", "node-1", "node-2"] {
         request_drain(&cluster, node);
     }
-    let world = cluster.clone();
-    let clock: Clock = Rc::new(move || world.with(|world| world.now()));
-    let report = Report::new(Rc::clone(&clock), Rc::new(|_: &Value| {}), "test");
+    let (clock, report) = reporter(&cluster, "test", Duration::ZERO);
     let replica =
         Replica::new(cluster.client(), Settings::default(), "test", "ops", clock, report).expect("valid");
-    tokio::select! {
-        biased;
-        () = cluster.live() => {}
-        () = replica.run() => {}
-        () = tokio::time::sleep(Duration::from_secs(60)) => {}
-    }
+    while_running(&cluster, &replica, pass(60)).await;
     let events = all(&cluster, "events");
     let has_event = |kind: &str, reason: &str| {
         events.iter().any(|event| event["regarding"]["kind"] == kind && event["reason"] == reason)
@@ -397,10 +267,7 @@ async fn whatever_waits_says_why_in_its_status_and_an_event() {
         assert_says(&status(&cluster, node), text);
         assert!(has_event("NodeDrain", reason), "{reason}: {events:?}");
     }
-    assert_says(
-        &condition(&get(&cluster, "nodepolicies", "web")["status"], "Degraded"),
-        "typo is not configured",
-    );
+    assert_says(&pool_condition(&cluster, "Degraded"), "typo is not configured");
     assert!(has_event("NodePolicy", "Halted"), "{events:?}");
 
     policy(&cluster, json!({}));

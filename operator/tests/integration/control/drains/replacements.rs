@@ -78,7 +78,7 @@ async fn a_deadline_that_exceeds_the_lifetime_is_reported_and_drains_no_new_node
     policy(&cluster, json!({ "provider": "cloud", "lifetime": { "max": "2h", "startAfter": "1h" } }));
     run_for(&cluster, 3_590).await;
     assert!(all(&cluster, "nodedrains").is_empty(), "{}", summary(&cluster));
-    let valid = condition(&get(&cluster, "nodepolicies", "web")["status"], "Valid");
+    let valid = pool_condition(&cluster, "Valid");
     assert_eq!([&valid["status"], &valid["reason"]], ["False", "LifetimeConflict"]);
     expect(&cluster, false, 2_400, |cluster| terminated(cluster) == 3).await;
 }
