@@ -28,11 +28,13 @@ mod unsynced;
 mod upkeep;
 mod versions;
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Db, DbOptions};
+use super::{Commit, Db, DbOptions};
 use crate::disk::{Disk, MemoryDisk};
 use crate::engine::Options;
+use crate::error::Result;
 use crate::log::LogOptions;
 
 /// A store without threads, whose segments, memtables and tables are so small that a few hundred writes fill
@@ -57,8 +59,17 @@ fn small() -> DbOptions {
     DbOptions { engine, threads: false, recent_changes_max: 16, keep_revisions: None }
 }
 
+/// A store of the usual sizes, without threads.
+fn unthreaded() -> DbOptions {
+    DbOptions { threads: false, ..DbOptions::default() }
+}
+
 fn open(disk: &MemoryDisk) -> Db {
-    open_on(Arc::new(disk.clone()))
+    open_with(disk, small())
+}
+
+fn open_with(disk: &(impl Disk + Clone + 'static), options: DbOptions) -> Db {
+    Db::open_on(Arc::new(disk.clone()), options).unwrap_or_else(|error| panic!("no start: {error}"))
 }
 
 fn open_on(disk: Arc<dyn Disk>) -> Db {
@@ -68,4 +79,45 @@ fn open_on(disk: Arc<dyn Disk>) -> Db {
 /// Does upkeep until there is none.
 fn settle(db: &Db) {
     while !matches!(db.upkeep_step(1 << 20).unwrap(), crate::engine::Work::Idle) {}
+}
+
+/// Moves the memtable into a table, and does the upkeep that follows.
+fn flush(db: &Db) {
+    db.sequencer().engine.request_flush();
+    settle(db);
+}
+
+/// Puts all the pairs in one commit.
+fn put_all(db: &Db, pairs: impl Iterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>) {
+    let mut transaction = db.begin();
+    pairs.for_each(|(key, value)| transaction.put(key, value));
+    transaction.commit().unwrap();
+}
+
+/// Submits a put and does not wait for its sync.
+fn submit(db: &Db, key: &str, value: &str) -> Result<Commit> {
+    let mut transaction = db.begin();
+    transaction.put(key, value);
+    transaction.submit()
+}
+
+/// What the offline check finds.
+fn damages(disk: &MemoryDisk) -> Vec<String> {
+    let disk: Arc<dyn Disk> = Arc::new(disk.clone());
+    crate::check::check(&disk, &mut |_| {}).unwrap().damages.iter().map(ToString::to_string).collect()
+}
+
+/// The directory `tests/golden/<name>`. If it is missing, `UPDATE_GOLDENFILES=1` saves there what `write`
+/// leaves on a disk. It is never written again: a store that was once written must keep opening.
+#[allow(clippy::disallowed_methods, reason = "the fixture is in the repository")]
+fn golden_directory(name: &str, write: impl FnOnce(&MemoryDisk)) -> PathBuf {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() && std::fs::create_dir(&directory).is_ok() {
+        let disk = MemoryDisk::new();
+        write(&disk);
+        for name in disk.list().unwrap().into_iter().filter(|name| name != crate::log::RESERVE) {
+            std::fs::write(directory.join(&name), disk.file_bytes(&name).unwrap()).unwrap();
+        }
+    }
+    directory
 }

@@ -1,9 +1,7 @@
 //! Large commits: their lookups, the bytes that they write, and the files that remain.
 
-use std::sync::Arc;
-
-use super::{open, settle};
-use crate::db::{Db, DbOptions};
+use super::{open, open_with, settle, unthreaded};
+use crate::db::Db;
 use crate::disk::{Disk, MemoryDisk};
 
 fn put_all(db: &Db, keys: impl Iterator<Item = u16>, value: &[u8]) {
@@ -40,10 +38,10 @@ fn a_large_commit_finds_its_keys_in_tables_and_memtables() {
 
 #[test]
 fn zeros_are_written_ahead_only_for_short_commits() {
-    let (disk, mut options) = (MemoryDisk::new(), DbOptions { threads: false, ..DbOptions::default() });
+    let (disk, mut options) = (MemoryDisk::new(), unthreaded());
     let log = &mut options.engine.log;
     (log.segment_bytes, log.prepare_after_bytes, log.reserve_bytes) = (2 << 20, 1 << 20, 2 << 20);
-    let db = Db::open_on(Arc::new(disk.clone()), options).unwrap();
+    let db = open_with(&disk, options);
     let spare_bytes = |commits: usize, len: usize| {
         for _ in 0..commits {
             db.put("key", vec![1; len]).unwrap();

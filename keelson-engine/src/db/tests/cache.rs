@@ -1,9 +1,7 @@
 //! Which reads reach the files, shown by corrupting a value or an index block there.
 
-use std::sync::Arc;
-
-use super::{open, settle};
-use crate::db::{Db, DbOptions};
+use super::{flush, open, open_with, put_all, unthreaded};
+use crate::db::Db;
 use crate::disk::{Disk, MemoryDisk};
 use crate::error::Error;
 
@@ -78,9 +76,7 @@ fn a_scan_reads_values_of_any_length_from_many_files() {
     let db = open(&MemoryDisk::new());
     let value = |key: u16| key.to_be_bytes().repeat([0, 10, 75, 256, 257, 1024, 1500][usize::from(key % 7)]);
     for commit in 0..70u16 {
-        let mut transaction = db.begin();
-        (commit * 14..(commit + 1) * 14).for_each(|key| transaction.put(key.to_le_bytes(), value(key)));
-        transaction.commit().unwrap();
+        put_all(&db, (commit * 14..(commit + 1) * 14).map(|key| (key.to_le_bytes(), value(key))));
         db.sequencer().end_segment().unwrap();
     }
     let mut want: Vec<_> = (0..70 * 14u16).map(|key| (key.to_le_bytes().to_vec(), value(key))).collect();
@@ -93,14 +89,11 @@ fn a_scan_reads_values_of_any_length_from_many_files() {
 /// A store without a cache whose 2,000 keys, with inline values, are in one table of many blocks. Also
 /// returns that table's name.
 fn one_table(disk: &MemoryDisk) -> (Db, String) {
-    let mut options = DbOptions { threads: false, ..DbOptions::default() };
+    let mut options = unthreaded();
     options.engine.block_cache_bytes = 0;
-    let db = Db::open_on(Arc::new(disk.clone()), options).unwrap();
-    let mut transaction = db.begin();
-    (0..2000u16).for_each(|key| transaction.put(key.to_be_bytes(), "value"));
-    transaction.commit().unwrap();
-    db.sequencer().engine.request_flush();
-    settle(&db);
+    let db = open_with(disk, options);
+    put_all(&db, (0..2000u16).map(|key| (key.to_be_bytes(), "value")));
+    flush(&db);
     (db, disk.list().unwrap().into_iter().find(|name| name.ends_with(".tab")).unwrap())
 }
 

@@ -8,7 +8,6 @@ use crate::db::{Db, DbOptions};
 use crate::disk::cut::CutDisk;
 use crate::disk::observed::ObservedDisk;
 use crate::disk::{Disk, MemoryDisk, sharing};
-use crate::engine::Work;
 use crate::error::Error;
 
 fn value(revision: i64) -> String {
@@ -101,21 +100,16 @@ fn a_power_cut_during_a_checkpoint_leaves_the_store_and_a_whole_checkpoint_or_no
         db.checkpoint(Path::new("/backup")).unwrap();
         for image in disk.take_images() {
             if image.path.is_none() {
-                let found = open(&image.disk);
-                assert_eq!(found.revision(), latest, "{}", image.operation);
-                check(&found);
                 originals += 1;
-                continue;
-            }
-            let has_store = image.disk.list().unwrap().iter().any(|name| name == "CURRENT");
-            if has_store {
-                let found = open(&image.disk);
-                assert_eq!(found.revision(), latest, "{}", image.operation);
-                check(&found);
+            } else if image.disk.list().unwrap().iter().any(|name| name == "CURRENT") {
                 whole += 1;
             } else {
                 none += 1;
+                continue;
             }
+            let found = open(&image.disk);
+            assert_eq!(found.revision(), latest, "{}", image.operation);
+            check(&found);
         }
     }
     assert!(whole > 5 && none > 20 && originals > 20, "{whole} whole, {none} none, {originals} originals");
@@ -143,7 +137,7 @@ fn on_real_files_a_checkpoint_is_links_and_opens_beside_the_store() {
         }
     });
     assert!(written > 200_000);
-    while !matches!(db.upkeep_step(1 << 20).unwrap(), Work::Idle) {}
+    settle(&db);
     check(&db);
     assert!(matches!(db.checkpoint(path("store")), Err(Error::Io { .. })), "a store is there");
     assert_eq!(db.revision(), 700);

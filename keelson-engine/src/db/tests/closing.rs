@@ -1,15 +1,15 @@
 //! What closing a store spares its next start, and what that costs in files.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use crate::db::{Db, DbOptions};
+use super::{open_with, put_all, unthreaded};
+use crate::db::DbOptions;
 use crate::disk::observed::ObservedDisk;
 use crate::disk::{Disk, MemoryDisk};
 
 /// The default options, with memtables and segments of a sixteenth.
 fn scaled() -> DbOptions {
-    let mut options = DbOptions { threads: false, ..DbOptions::default() };
+    let mut options = unthreaded();
     options.engine.memtable_bytes_max /= 16;
     options.engine.log.segment_bytes /= 16;
     options
@@ -17,11 +17,9 @@ fn scaled() -> DbOptions {
 
 /// Opens the store, commits `rows`, and closes it.
 fn run(disk: &MemoryDisk, rows: std::ops::Range<u32>) {
-    let db = Db::open_on(Arc::new(disk.clone()), scaled()).unwrap();
+    let db = open_with(disk, scaled());
     for some in Vec::from_iter(rows).chunks(500) {
-        let mut transaction = db.begin();
-        some.iter().for_each(|row| transaction.put(row.to_be_bytes(), [1; 200]));
-        transaction.commit().unwrap();
+        put_all(&db, some.iter().map(|row| (row.to_be_bytes(), [1; 200])));
     }
     db.close().unwrap();
 }
@@ -31,7 +29,7 @@ fn a_closed_store_opens_without_replay_and_keeps_its_history() {
     let memory = MemoryDisk::new();
     run(&memory, 0..36_000);
     let (disk, mut db) = (ObservedDisk::over(&memory), None);
-    let reads = disk.reads_during(|| db = Some(Db::open_on(Arc::new(disk.clone()), scaled()).unwrap()));
+    let reads = disk.reads_during(|| db = Some(open_with(&disk, scaled())));
     let db = db.unwrap();
     assert_eq!((db.stats().memtable_bytes, db.compacted()), (0, 0));
     // Besides footers and indexes, it reads the newest segment's file of 1 MiB twice: for its frames, and for
@@ -47,7 +45,7 @@ fn many_short_runs_leave_few_files() {
     for (runs, rows, why) in [(60, 1, "too little for a flush"), (60, 250, "each run flushes")] {
         let disk = MemoryDisk::new();
         (0..runs).for_each(|at| run(&disk, at * rows..(at + 1) * rows));
-        let db = Db::open_on(Arc::new(disk.clone()), scaled()).unwrap();
+        let db = open_with(&disk, scaled());
         assert_eq!(db.snapshot().count(..).unwrap(), u64::from(runs * rows));
         assert_eq!(db.stats().memtable_bytes == 0, rows > 1, "{why}");
         // A sealed segment is at least a quarter full.

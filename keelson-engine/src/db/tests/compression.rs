@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{open, settle, small};
+use super::{damages, golden_directory, open, settle, small};
 use crate::compression::CompressionOptions;
 use crate::compression::examples::{object, object_of_kind, random};
 use crate::db::Db;
@@ -35,11 +35,6 @@ pub(super) fn compact_all(db: &Db) {
     let _saving = db.sequencer().engine.save_space();
     db.compact(db.put("marker", "").unwrap()).unwrap();
     settle(db);
-}
-
-pub(super) fn damages(disk: &MemoryDisk) -> Vec<String> {
-    let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    crate::check::check(&disk, &mut |_| {}).unwrap().damages.iter().map(ToString::to_string).collect()
 }
 
 fn dictionary_file(disk: &MemoryDisk, db: &Db) -> String {
@@ -198,20 +193,10 @@ fn a_corrupt_or_missing_dictionary_is_named_and_a_running_store_rewrites_it() {
 }
 
 /// `tests/golden/compressed` is a store with one dictionary, a table that uses it, and later entries in the
-/// log. `UPDATE_GOLDENFILES=1` writes it only if it is missing: a store that was once written must keep
-/// opening.
+/// log.
 #[allow(clippy::disallowed_methods, reason = "the fixture is in the repository")]
 fn golden_store() -> MemoryDisk {
-    let directory = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/compressed"));
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() && std::fs::create_dir(directory).is_ok() {
-        let disk = MemoryDisk::new();
-        let db = open_compressed(disk.clone());
-        write(&db, 0, 60);
-        drop(db);
-        for name in disk.list().unwrap().into_iter().filter(|name| name != crate::log::RESERVE) {
-            std::fs::write(directory.join(&name), disk.file_bytes(&name).unwrap()).unwrap();
-        }
-    }
+    let directory = golden_directory("compressed", |disk| write(&open_compressed(disk.clone()), 0, 60));
     let disk = MemoryDisk::new();
     for file in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
         disk.put_file(file.file_name().to_str().unwrap(), std::fs::read(file.path()).unwrap());

@@ -3,12 +3,11 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::settle;
+use super::{open_with, put_all, unthreaded};
 use crate::db::{Db, DbOptions};
 use crate::disk::MemoryDisk;
 
@@ -65,20 +64,17 @@ fn peak_bytes(work: impl FnOnce()) -> usize {
 }
 
 fn open(tail_bytes: usize) -> Db {
-    let mut options = DbOptions { threads: false, ..DbOptions::default() };
+    let mut options = unthreaded();
     options.engine.log.tail_bytes = tail_bytes as _;
-    Db::open_on(Arc::new(MemoryDisk::new()), options).unwrap()
+    open_with(&MemoryDisk::new(), options)
 }
 
 fn fill(db: &Db, keys: u32, value: &[u8]) {
-    let mut transaction = db.begin();
-    (0..keys).for_each(|key| transaction.put(key.to_be_bytes(), value));
-    transaction.commit().unwrap();
+    put_all(db, (0..keys).map(|key| (key.to_be_bytes(), value)));
 }
 
 fn flush(db: &Db) {
-    db.sequencer().engine.request_flush();
-    settle(db);
+    super::flush(db);
     assert_eq!(db.stats().memtable_bytes, 0);
 }
 

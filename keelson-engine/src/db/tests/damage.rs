@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{settle, small};
+use super::{open_with, settle, small};
 use crate::db::{Db, DbOptions, Snapshot};
 use crate::disk::cut::Dice;
 use crate::disk::{Disk, MemoryDisk};
@@ -70,7 +70,7 @@ fn tiny() -> DbOptions {
 fn whole(options: DbOptions, revisions: i64, keys: u64, value_bytes_max: u64) -> Whole {
     let mut dice = Dice(5);
     let disk = MemoryDisk::new();
-    let db = Db::open_on(Arc::new(disk.clone()), options.clone()).unwrap();
+    let db = open_with(&disk, options.clone());
     let mut contents = vec![Content::new()];
     for revision in 1..=revisions {
         let mut content = contents[revision as usize - 1].clone();

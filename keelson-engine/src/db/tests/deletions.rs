@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{open, open_on, settle};
+use super::{damages, open, open_on, settle};
 use crate::db::Db;
+use crate::disk::MemoryDisk;
 use crate::disk::cut::CutDisk;
-use crate::disk::{Disk, MemoryDisk};
 
 /// More than a scan or a flush takes from a memtable at once.
 const ROWS: u16 = 600;
@@ -59,8 +59,7 @@ fn a_power_cut_leaves_all_of_a_deleted_keyspace_or_none() {
                 _ => replayed += 1,
             }
             found.close().unwrap();
-            let recovered: Arc<dyn Disk> = Arc::new(image.disk);
-            assert_eq!(crate::check::check(&recovered, &mut |_| {}).unwrap().damages, [], "{place}");
+            assert_eq!(damages(&image.disk), [""; 0], "{place}");
         }
     }
     assert!(lost > 0 && replayed > 0 && flushed > 0, "{lost} lost, {replayed} replayed, {flushed} flushed");

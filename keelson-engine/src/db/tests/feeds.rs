@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{open, settle};
+use super::{open, settle, submit};
 use crate::db::threads::now;
 use crate::db::{Db, Feed};
 use crate::disk::MemoryDisk;
@@ -52,9 +52,7 @@ fn a_feed_that_starts_behind_a_pending_commit_skips_it_and_keeps_its_place_after
     let db = open(&MemoryDisk::new());
     let mut feed = db.range_changes_after("m".."n", 0).unwrap();
     for (revision, most) in [(1, Duration::ZERO), (2, Duration::from_millis(1))] {
-        let mut transaction = db.begin();
-        transaction.put("a", "");
-        transaction.submit().unwrap();
+        submit(&db, "a", "").unwrap();
         assert_eq!((feed.next_within(most).unwrap(), feed.revision()), (None, revision));
         assert!(db.sequencer().turns.feeds.counts().1 >= revision.cast_unsigned(), "it has not waited");
         db.compact(revision).unwrap();

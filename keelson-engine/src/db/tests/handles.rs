@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{open, open_on, settle, small};
+use super::{flush, open, open_on, settle, small};
 use crate::db::{Db, OpenOptions};
 use crate::disk::cut::CutDisk;
 use crate::disk::{DirDisk, Disk, MemoryDisk};
@@ -110,8 +110,7 @@ fn close_syncs_and_returns_errors() {
         assert_eq!(if is_pending { submit(&db) } else { db.put("key", "") }.unwrap(), 3);
         if !is_pending {
             // So that the next sync is that of the log's end, and not of a table.
-            db.sequencer().engine.request_flush();
-            super::settle(&db);
+            flush(&db);
         }
         disk.fail_next_sync();
         assert!(matches!(db.close(), Err(Error::Io { .. })));

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{open, small};
+use super::{open, open_with, small};
 use crate::db::effects::encode_deletions;
 use crate::db::key_set::KeySet;
 use crate::db::sequencer::Durability;
@@ -266,7 +266,7 @@ fn history(seed: u64, coverage: &mut Coverage) {
     let mut dice = Dice(seed);
     let disk = CutDisk::new(MemoryDisk::new(), !seed);
     let recent_changes_max = if seed.is_multiple_of(2) { 4 } else { small().recent_changes_max };
-    let start = || Db::open_on(Arc::new(disk.clone()), DbOptions { recent_changes_max, ..small() }).unwrap();
+    let start = || open_with(&disk, DbOptions { recent_changes_max, ..small() });
     let mut db = start();
     let mut model = Model { contents: vec![Content::new()], changes: vec![BTreeSet::new()] };
     let mut under_way: Vec<Open> = Vec::new();

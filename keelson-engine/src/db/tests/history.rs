@@ -1,10 +1,9 @@
 //! Reads at past revisions, compaction and the space that it reclaims, and change feeds.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::{open, settle, small};
-use crate::db::{Change, Db, DbOptions};
+use super::{open, open_with, settle, small};
+use crate::db::{Change, DbOptions};
 use crate::disk::MemoryDisk;
 use crate::error::Error;
 
@@ -49,8 +48,7 @@ fn what_is_compacted_cannot_be_read_and_gives_its_space_back_after_a_restart_too
 
 #[test]
 fn upkeep_gives_up_what_need_not_be_kept() {
-    let db =
-        Db::open_on(Arc::new(MemoryDisk::new()), DbOptions { keep_revisions: Some(100), ..small() }).unwrap();
+    let db = open_with(&MemoryDisk::new(), DbOptions { keep_revisions: Some(100), ..small() });
     for revision in 1..=2500 {
         db.put("a", format!("{revision}")).unwrap();
         db.upkeep_step(1 << 20).unwrap();
@@ -118,7 +116,7 @@ fn a_feed_behind_the_compaction_revision_says_so() {
 
 #[test]
 fn a_feed_wakes_up_with_a_change() {
-    let db = Db::open_on(Arc::new(MemoryDisk::new()), DbOptions::default()).unwrap();
+    let db = open_with(&MemoryDisk::new(), DbOptions::default());
     let mut feed = db.changes_after(0).unwrap();
     std::thread::scope(|scope| {
         let told = scope.spawn(move || {

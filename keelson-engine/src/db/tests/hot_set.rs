@@ -1,9 +1,8 @@
 //! The file reads that repeated gets and scans make, counted by the disk.
 
-use super::settle;
-use crate::db::{Db, DbOptions};
+use super::{flush, open_with, put_all, unthreaded};
+use crate::db::Db;
 use crate::disk::observed::ObservedDisk;
-use std::sync::Arc;
 
 const KEYS: u32 = 8000;
 
@@ -14,15 +13,12 @@ fn value(key: u32) -> Vec<u8> {
 /// A flushed store with three times as many bytes of values as its cache has, and a function that counts the
 /// file reads of some work.
 fn store() -> (Db, impl Fn(&dyn Fn()) -> u64) {
-    let mut options = DbOptions { threads: false, ..DbOptions::default() };
+    let mut options = unthreaded();
     (options.engine.block_cache_bytes, options.engine.log.tail_bytes) = (1 << 20, 0);
     let disk = ObservedDisk::default();
-    let db = Db::open_on(Arc::new(disk.clone()), options).unwrap();
-    let mut transaction = db.begin();
-    (0..KEYS).for_each(|key| transaction.put(key.to_be_bytes(), value(key)));
-    transaction.commit().unwrap();
-    db.sequencer().engine.request_flush();
-    settle(&db);
+    let db = open_with(&disk, options);
+    put_all(&db, (0..KEYS).map(|key| (key.to_be_bytes(), value(key))));
+    flush(&db);
     (db, move |work: &dyn Fn()| disk.reads_during(work).calls)
 }
 

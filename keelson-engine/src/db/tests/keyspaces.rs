@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::compression::{compact_all, damages, dictionary_ids, open_compressed};
-use super::{open, open_on, settle, small};
+use super::compression::{compact_all, dictionary_ids, open_compressed};
+use super::{damages, golden_directory, open, open_on, settle, small};
 use crate::compression::examples::object;
 use crate::db::{Db, Feed, Iter, OpenOptions};
+use crate::disk::MemoryDisk;
 use crate::disk::cut::{CutDisk, Dice};
-use crate::disk::{Disk, MemoryDisk};
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::table::KeyRange;
@@ -202,14 +202,11 @@ fn a_dictionary_stays_while_a_keyspace_has_its_prefix() {
     assert_eq!(stored.compression(), None, "exclusions apply to the key within its keyspace");
 }
 
-/// `tests/golden/keyspaces` has keys in a table, and later changes in the log. `UPDATE_GOLDENFILES=1` writes
-/// it only if it is missing.
+/// `tests/golden/keyspaces` has keys in a table, and later changes in the log.
 #[test]
 fn the_golden_store_of_format_5_opens() {
-    let directory = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/keyspaces"));
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() && std::fs::create_dir(directory).is_ok() {
-        let disk = MemoryDisk::new();
-        let db = open(&disk);
+    let directory = golden_directory("keyspaces", |disk| {
+        let db = open(disk);
         let users = db.keyspace("users").unwrap();
         users.put("ann", [1; 100]).unwrap();
         users.put("bob", "2").unwrap();
@@ -217,11 +214,7 @@ fn the_golden_store_of_format_5_opens() {
         settle(&db);
         users.delete("bob").unwrap();
         db.keyspace("groups").unwrap().put("admins", "ann").unwrap();
-        drop((users, db));
-        for name in disk.list().unwrap().into_iter().filter(|name| name != crate::log::RESERVE) {
-            std::fs::write(directory.join(&name), disk.file_bytes(&name).unwrap()).unwrap();
-        }
-    }
+    });
     let db = OpenOptions::new().read_only(true).open(directory).unwrap();
     assert_eq!((db.revision(), db.stats().tables), (5, 1));
     assert_eq!(pairs(db.range(..)), [("ann".into(), "default".into())]);

@@ -1,11 +1,10 @@
 //! Transactions finish beside other writers, and do not block them for ever.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{Scope, scope};
 use std::time::Duration;
 
-use super::{open, settle, small};
+use super::{open, open_with, settle, small};
 use crate::db::threads::now;
 use crate::db::{Db, DbOptions, Transaction};
 use crate::disk::MemoryDisk;
@@ -99,7 +98,7 @@ fn a_closure_that_invalidates_its_own_reads_gets_an_error() {
 
 #[test]
 fn competing_scans_and_writers_all_finish() {
-    let db = &Db::open_on(Arc::new(MemoryDisk::new()), DbOptions { threads: true, ..small() }).unwrap();
+    let db = &open_with(&MemoryDisk::new(), DbOptions { threads: true, ..small() });
     let append = |transaction: &mut Transaction| {
         let rows =
             transaction.keys("row/"..).filter(|key| key.as_ref().unwrap().starts_with(b"row/")).count();
@@ -120,7 +119,7 @@ fn competing_scans_and_writers_all_finish() {
 #[test]
 fn a_large_commit_finishes_while_other_keys_are_written() {
     let options = DbOptions { recent_changes_max: 0, ..DbOptions::default() };
-    let db = Db::open_on(Arc::new(MemoryDisk::new()), options).unwrap();
+    let db = open_with(&MemoryDisk::new(), options);
     let mut transaction = db.begin();
     (0..30_000).for_each(|number| transaction.put(format!("row/{number}"), ""));
     let (is_done, began) = (AtomicBool::new(false), now());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{open, settle, small};
+use super::{open, settle, small, submit};
 use crate::compression::CompressionOptions;
 use crate::db::{Db, Mismatch, Transaction};
 use crate::disk::MemoryDisk;
@@ -133,14 +133,9 @@ fn a_key_added_to_a_deleted_range_conflicts_only_if_serializable() {
 #[test]
 fn range_deletion_and_compare_and_swap_see_commits_that_are_not_durable_yet() {
     let db = open(&MemoryDisk::new());
-    let submit = || {
-        let mut transaction = db.begin();
-        transaction.put("a", "pending");
-        transaction.submit().unwrap();
-    };
-    submit();
+    submit(&db, "a", "pending").unwrap();
     assert_eq!((db.delete_range(..).unwrap(), db.get("a").unwrap()), (2, None));
-    submit();
+    submit(&db, "a", "pending").unwrap();
     assert_eq!(
         db.compare_and_swap("a", None, Some(b"mine")).unwrap(),
         Err(Mismatch { current: Some("pending".into()) })

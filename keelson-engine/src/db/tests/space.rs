@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{open, open_on, settle, small};
+use super::{flush, open, open_on, open_with, settle, small, unthreaded};
 use crate::db::{Db, DbOptions};
 use crate::disk::cut::CutDisk;
 use crate::disk::{Disk, MemoryDisk};
@@ -28,7 +28,7 @@ fn back_up(db: &Db, disk: &MemoryDisk) {
 fn a_checkpoint_keeps_no_preallocated_space_and_uses_none_up() {
     let (disk, mut options) = (MemoryDisk::new(), small());
     options.engine.log.segment_bytes = 2 << 20;
-    let db = Db::open_on(Arc::new(disk.clone()), options).unwrap();
+    let db = open_with(&disk, options);
     db.put("large", vec![1; 100_000]).unwrap();
     let preallocated_after = |backups| {
         for _ in 0..backups {
@@ -49,8 +49,7 @@ fn untrimmed_segments_shrink_once_no_other_store_shares_them() {
     let db = open(&disk);
     (0..5).for_each(|_| back_up(&db, &disk));
     // Closing would otherwise add a table.
-    db.sequencer().engine.request_flush();
-    settle(&db);
+    flush(&db);
     let trimmed = db.directory_bytes().unwrap();
     drop(db);
     let other = disk.make_directory(Path::new("/other")).unwrap();
@@ -103,7 +102,7 @@ fn either_record_of_the_log_end_suffices_after_trimming() {
 fn small_segments_runs_and_tables_are_merged() {
     let (disk, mut options) = (MemoryDisk::new(), small());
     (options.engine.log.segment_bytes, options.engine.table_bytes) = (1 << 20, 1 << 20);
-    let db = Db::open_on(Arc::new(disk.clone()), options).unwrap();
+    let db = open_with(&disk, options);
     for _ in 0..600 {
         back_up(&db, &disk);
         db.compact(db.revision()).unwrap();
@@ -126,7 +125,7 @@ fn open_scaled(disk: &MemoryDisk, keep_revisions: Option<u64>) -> Db {
     engine.log.prepare_after_bytes /= SCALE;
     engine.log.reserve_bytes /= SCALE;
     engine.log_bytes_max_since_flush /= SCALE;
-    Db::open_on(Arc::new(disk.clone()), options).unwrap()
+    open_with(disk, options)
 }
 
 /// Puts a scaled mebibyte under each key.
@@ -245,7 +244,7 @@ fn a_shrunk_store_can_delete_and_compact_on_a_full_disk() {
 #[test]
 fn deleting_many_small_rows_frees_a_full_disk() {
     let disk = MemoryDisk::new();
-    let open = || Db::open_on(Arc::new(disk.clone()), DbOptions { threads: false, ..DbOptions::default() });
+    let open = || Db::open_on(Arc::new(disk.clone()), unthreaded());
     let keys = Vec::from_iter((0..60_000u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes()));
     let db = open().unwrap();
     db.transact(|all| {
@@ -374,7 +373,7 @@ fn one_call_reclaims_space() {
 #[test]
 fn reclaiming_ends_beside_a_writer() {
     let options = DbOptions { threads: true, keep_revisions: Some(0), ..small() };
-    let db = Db::open_on(Arc::new(MemoryDisk::new()), options).unwrap();
+    let db = open_with(&MemoryDisk::new(), options);
     let put = || db.put([db.revision() as u8], [1; 500]).unwrap();
     (0..500).for_each(|_| _ = put());
     std::thread::scope(|scope| {

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, RangeBounds};
-use std::sync::Arc;
 
-use super::{settle, small};
-use crate::db::{Db, DbOptions};
+use super::{open_with, settle, small, unthreaded};
+use crate::db::Db;
 use crate::disk::MemoryDisk;
 use crate::disk::cut::Dice;
 use crate::table::visible::Question;
@@ -17,10 +16,10 @@ fn key(number: u64) -> [u8; 8] {
 }
 
 fn open(memtable_bytes_max: u64) -> Db {
-    let mut options = DbOptions { threads: false, ..DbOptions::default() };
+    let mut options = unthreaded();
     options.engine.log = small().engine.log;
     (options.engine.memtable_bytes_max, options.engine.table_bytes) = (memtable_bytes_max, 64 << 10);
-    Db::open_on(Arc::new(MemoryDisk::new()), options).unwrap()
+    open_with(&MemoryDisk::new(), options)
 }
 
 #[test]

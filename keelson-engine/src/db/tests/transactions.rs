@@ -1,11 +1,10 @@
 //! Examples of transactions. The randomized tests are in `histories`.
 
-use super::open;
+use super::{open, open_with, submit};
 use crate::db::{Db, DbOptions};
 use crate::disk::MemoryDisk;
 use crate::error::Error;
 use crate::table::KeyRange;
-use std::sync::Arc;
 
 #[test]
 fn a_transaction_sees_its_own_changes_and_nobody_else_does_before_the_commit() {
@@ -110,7 +109,7 @@ fn a_transaction_older_than_the_recent_changes_is_judged_by_the_index() {
 #[test]
 fn transfers_by_many_threads_lose_nothing() {
     const ACCOUNTS: u64 = 5;
-    let db = Db::open_on(Arc::new(MemoryDisk::new()), DbOptions::default()).unwrap();
+    let db = open_with(&MemoryDisk::new(), DbOptions::default());
     for account in 0..ACCOUNTS {
         db.put(format!("{account}"), "100").unwrap();
     }
@@ -154,22 +153,17 @@ fn transfers_by_many_threads_lose_nothing() {
 fn submitted_transactions_share_a_sync_and_a_conflict_waits_for_what_caused_it() {
     let disk = MemoryDisk::new();
     let db = open(&disk);
-    let submit = |value: &str, key: &str| {
-        let mut transaction = db.begin();
-        transaction.put(key, value);
-        transaction.submit()
-    };
     let before = disk.syncs();
-    let commits: Vec<_> = (1..=50).map(|number| submit("x", &format!("{number}")).unwrap()).collect();
+    let commits: Vec<_> = (1..=50).map(|number| submit(&db, &format!("{number}"), "x").unwrap()).collect();
     assert_eq!((db.revision(), disk.syncs()), (0, before), "nothing is written before somebody waits");
-    assert!(matches!(submit("y", "7"), Err(Error::Conflict)));
+    assert!(matches!(submit(&db, "7", "y"), Err(Error::Conflict)));
     assert_eq!(db.revision(), 50, "who begins again sees why");
     let syncs = disk.syncs() - before;
     assert!(syncs <= 4, "{syncs} syncs: a file, its name, one or two frames");
     for (revision, commit) in (1..).zip(commits) {
         assert_eq!(commit.wait().unwrap(), revision);
     }
-    drop(submit("late", "late").unwrap());
+    drop(submit(&db, "late", "late").unwrap());
     drop(db);
     assert_eq!(open(&disk).get("late").unwrap().unwrap(), "late", "a clean end waits for it");
 }

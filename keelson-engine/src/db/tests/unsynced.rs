@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{open, open_on, small};
+use super::{damages, open, open_on, small};
 use crate::db::threads::now;
 use crate::db::{Db, DbOptions};
+use crate::disk::MemoryDisk;
 use crate::disk::cut::{CutDisk, Dice};
-use crate::disk::{Disk, MemoryDisk};
 use crate::error::Error;
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -186,8 +186,7 @@ fn crash_images_have_complete_commits_up_to_the_last_sync_at_least() {
                 }
                 assert_eq!(found.put("next", "").unwrap(), latest + 1, "{place}");
                 found.close().unwrap();
-                let recovered: Arc<dyn Disk> = Arc::new(image.disk);
-                assert_eq!(crate::check::check(&recovered, &mut |_| {}).unwrap().damages, [], "{place}");
+                assert_eq!(damages(&image.disk), [""; 0], "{place}");
                 images += 1;
                 behind += u64::from(latest + 1 < revision.into());
             }

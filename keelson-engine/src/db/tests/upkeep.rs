@@ -1,7 +1,6 @@
 //! Maintenance reclaims space on a full disk and under load, and keeps recovery short.
 
-use super::{open, settle, small};
-use crate::db::Db;
+use super::{open, open_with, settle, small};
 use crate::disk::{Disk, MemoryDisk};
 use crate::engine::Work;
 use crate::error::Error;
@@ -96,7 +95,7 @@ fn a_start_reads_little_however_short_the_runs_were() {
     let mut options = small();
     options.engine.memtable_bytes_max = 64 << 10;
     for run in 0..12 {
-        let db = Db::open_on(Arc::new(disk.clone()), options.clone()).unwrap();
+        let db = open_with(&disk, options.clone());
         for number in 0..20 {
             db.put(format!("{run} {number}"), "v".repeat(4000)).unwrap();
         }

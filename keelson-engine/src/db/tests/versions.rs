@@ -1,7 +1,7 @@
 //! The history of one key. The randomized tests are in `histories`.
 
-use super::{open, settle};
-use crate::db::{Db, DbOptions, KeyVersion};
+use super::{open, settle, unthreaded};
+use crate::db::{Db, KeyVersion};
 use crate::disk::MemoryDisk;
 use crate::disk::observed::ObservedDisk;
 use crate::error::Result;
@@ -13,7 +13,7 @@ fn revisions(history: impl Iterator<Item = Result<KeyVersion>>) -> Vec<i64> {
 
 #[test]
 fn listing_nine_versions_reads_little_more_than_their_values() {
-    let (memory, options) = (MemoryDisk::new(), DbOptions { threads: false, ..DbOptions::default() });
+    let (memory, options) = (MemoryDisk::new(), unthreaded());
     let db = Db::open_on(Arc::new(ObservedDisk::over(&memory)), options.clone()).unwrap();
     for revision in 1..=90u8 {
         let mut transaction = db.begin();

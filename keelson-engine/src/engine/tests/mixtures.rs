@@ -32,8 +32,7 @@ fn overwrite(disk: &MemoryDisk, files: &Files) {
 
 fn write_and_flush(world: &mut World, value_len: usize) {
     world.batch(&[vec![(1, Some(value_len)), (3, Some(9))]]);
-    assert!(world.freeze());
-    world.settle();
+    world.flush();
 }
 
 /// A store, and a copy of its files.
@@ -100,8 +99,7 @@ fn a_manifest_ahead_of_the_log_is_named() {
     world.disk.put_file("MANIFEST-00000001", [&old["MANIFEST-00000001"][..], b"torn"].concat());
     world.restart(None);
     world.compact(1);
-    assert!(world.freeze());
-    world.settle();
+    world.flush();
     replace(&world.disk, &old);
     assert_eq!(rejected(&world.disk).as_deref(), Some("MANIFEST-00000002"));
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::table::{Direction, KeyRange};
+use crate::engine::Engine;
+use crate::table::{Direction, KeyMeta, KeyRange};
 use crate::types::{Revision, Space};
 
 /// A version with its value's bytes.
@@ -16,6 +17,15 @@ pub(crate) struct Plain {
     pub(crate) version: i64,
     pub(crate) lease: i64,
     pub(crate) value: Option<Bytes>,
+}
+
+impl Plain {
+    /// The version that `meta` describes, with its value read from `engine`.
+    pub(crate) fn read(engine: &Engine, meta: &KeyMeta) -> Plain {
+        let KeyMeta { key, create, modified, version, lease, value } = meta.clone();
+        let value = value.map(|value| engine.value(&value).unwrap());
+        Plain { key, revision: modified, create, version, lease, value }
+    }
 }
 
 /// Every version ever written, oldest first for each key.

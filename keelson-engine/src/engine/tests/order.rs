@@ -34,8 +34,7 @@ fn what_a_merge_has_dropped_is_never_read_after_a_power_cut() {
     let mut world = World::new();
     for len in [10, 20] {
         world.batch(&[(0..30).map(|key| (key, Some(len))).collect()]);
-        assert!(world.freeze());
-        world.settle();
+        world.flush();
     }
     // The compaction is in the log behind the last flush; the merge comes before the next one.
     world.compact(world.model.revision);

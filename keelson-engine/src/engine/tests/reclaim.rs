@@ -1,10 +1,11 @@
 //! Space comes back: what compaction hides leaves the tables, segments without values are used again.
 
-use super::world::{Wish, World};
+use super::world::{Wish, World, key};
 use crate::disk::{Disk, MemoryDisk};
 use crate::engine::{Engine, Options, Work};
 use crate::log::{Kind, Record};
-use crate::table::{Applied, KeyRange};
+use crate::table::{Applied, KeyMeta, KeyRange};
+use crate::types::{Space, Value};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -16,15 +17,15 @@ fn put_all(world: &mut World, len: usize) {
     }
 }
 
-fn flush(world: &mut World) {
-    assert!(world.freeze());
-    world.settle();
+fn flush_and_purge(world: &mut World) {
+    world.flush();
     world.purge();
     world.settle();
 }
 
-fn files(world: &World, suffix: &str) -> usize {
-    world.disk.list().unwrap().iter().filter(|name| name.ends_with(suffix)).count()
+/// The newest version of the key with this number.
+fn latest(world: &World, number: u16) -> KeyMeta {
+    world.engine.get(Space::Kv, &key(number), world.model.revision).unwrap().unwrap()
 }
 
 #[test]
@@ -33,12 +34,12 @@ fn overwritten_and_compacted_segments_are_released_and_used_again() {
     let (mut files_max, mut size_max) = (0, 0);
     for round in 0..30 {
         put_all(&mut world, 2000);
-        flush(&mut world);
+        flush_and_purge(&mut world);
         world.compact(world.model.revision);
-        flush(&mut world);
+        flush_and_purge(&mut world);
         world.check(&KeyRange::all(), world.model.revision, 10);
         if round == 5 {
-            files_max = files(&world, ".seg");
+            files_max = world.files(".seg");
             size_max = world.engine.stats().db_size_bytes;
         }
     }
@@ -51,9 +52,9 @@ fn overwritten_and_compacted_segments_are_released_and_used_again() {
         "versions of both spaces, hardly more than the keys: {stats:?}"
     );
     assert!(
-        files(&world, ".seg") <= files_max + 1,
+        world.files(".seg") <= files_max + 1,
         "files are used again: {} after {files_max}",
-        files(&world, ".seg")
+        world.files(".seg")
     );
     assert!(stats.db_size_bytes <= size_max * 2, "{size_max} grew: {stats:?}");
     world.restart(Some(7));
@@ -76,7 +77,7 @@ fn the_log_of_an_ended_group_goes_once_no_watch_and_no_image_needs_it() {
         put_all(&mut world, 2000);
     }
     world.compact(world.model.revision);
-    flush(&mut world);
+    flush_and_purge(&mut world);
     let is_readable = |world: &mut World| {
         world.settle();
         !world.engine.log().entries(OTHER, 1, 2, 1).unwrap().is_empty()
@@ -104,7 +105,7 @@ fn segments_with_little_left_in_them_are_emptied() {
         }
         world.batch(&[vec![(100 + round, Some(1000))]]);
         world.compact(world.model.revision);
-        flush(&mut world);
+        flush_and_purge(&mut world);
         world.check(&KeyRange::all(), world.model.revision, 10);
         sizes.push(world.engine.stats().db_size_bytes);
     }
@@ -126,16 +127,9 @@ fn a_file_with_a_damaged_value_is_not_emptied_again_and_again() {
         }
         world.batch(&[vec![(100 + round, Some(1000))]]);
     }
-    assert!(world.freeze());
-    world.settle();
-    let cold = world
-        .engine
-        .get(crate::types::Space::Kv, &super::world::key(100), world.model.revision)
-        .unwrap()
-        .unwrap();
-    let Some(crate::types::Value::Pointer(pointer)) = cold.value else {
-        panic!("a long value lies in the log")
-    };
+    world.flush();
+    let cold = latest(&world, 100);
+    let Some(Value::Pointer(pointer)) = cold.value else { panic!("a long value lies in the log") };
     let segment = pointer.file.as_segment().expect("in the log");
     world.disk.flip_bit(&format!("{segment:08}.seg"), pointer.offset.into(), 0);
     world.compact(world.model.revision);
@@ -158,16 +152,14 @@ fn nothing_is_released_that_something_needs() {
     ] {
         let mut world = World::new();
         put_all(&mut world, 3000);
-        assert!(world.freeze());
-        world.settle();
+        world.flush();
         if overwrite {
             put_all(&mut world, 10);
         }
         if compact {
             world.compact(world.model.revision);
         }
-        assert!(world.freeze());
-        world.settle();
+        world.flush();
         if purge {
             world.engine.log().purge(4, 1, world.flushed);
         }
@@ -194,16 +186,16 @@ fn nothing_is_released_that_something_needs() {
 fn deleted_keys_leave_nothing() {
     let mut world = World::new();
     put_all(&mut world, 500);
-    flush(&mut world);
+    flush_and_purge(&mut world);
     world.batch(&[(0..60).map(|key| (key, None)).collect()]);
-    flush(&mut world);
+    flush_and_purge(&mut world);
     world.compact(world.model.revision);
-    flush(&mut world);
-    let tombstones = world.engine.history(crate::types::Space::Kv, &KeyRange::all(), 0, i64::MAX).unwrap();
+    flush_and_purge(&mut world);
+    let tombstones = world.engine.history(Space::Kv, &KeyRange::all(), 0, i64::MAX).unwrap();
     assert_eq!(tombstones.len(), 60, "tombstones exactly at the compaction revision stay");
     world.batch(&[vec![(61, Some(1))]]);
     world.compact(world.model.revision);
-    flush(&mut world);
+    flush_and_purge(&mut world);
     let stats = world.engine.stats();
     assert!(stats.table_versions <= 2, "the one key, and its lease if it has one: {stats:?}");
     world.check(&KeyRange::all(), world.model.revision, 10);
@@ -213,15 +205,15 @@ fn deleted_keys_leave_nothing() {
 fn a_reader_keeps_the_tables_it_reads() {
     let mut world = World::new();
     put_all(&mut world, 100);
-    flush(&mut world);
+    flush_and_purge(&mut world);
     let view = world.engine.view();
     let name = crate::table::writer::file_name(view.tables.iter().next().unwrap().record().uid);
     put_all(&mut world, 100);
     world.compact(world.model.revision);
-    flush(&mut world);
+    flush_and_purge(&mut world);
     assert!(world.disk.list().unwrap().contains(&name), "held");
     let revision = view.tables.iter().next().unwrap().footer().applied.revision;
-    assert_eq!(view.count(crate::types::Space::Kv, &KeyRange::all(), revision).unwrap(), 60);
+    assert_eq!(view.count(Space::Kv, &KeyRange::all(), revision).unwrap(), 60);
     drop(view);
     world.settle();
     assert!(!world.disk.list().unwrap().contains(&name), "gone with its reader");
@@ -231,18 +223,14 @@ fn a_reader_keeps_the_tables_it_reads() {
 fn a_value_outlives_its_segment_for_who_holds_a_pin() {
     let mut world = World::new();
     put_all(&mut world, 3000);
-    flush(&mut world);
+    flush_and_purge(&mut world);
     let pin = world.engine.pin();
     assert_eq!(world.engine.pin().time(), pin.time());
-    let meta = world
-        .engine
-        .get(crate::types::Space::Kv, &super::world::key(1), world.model.revision)
-        .unwrap()
-        .unwrap();
+    let meta = latest(&world, 1);
     for _ in 0..4 {
         put_all(&mut world, 3000);
         world.compact(world.model.revision);
-        flush(&mut world);
+        flush_and_purge(&mut world);
     }
     assert!(world.engine.stats().segments_released > 0);
     assert_ne!(world.engine.pin().time(), pin.time(), "who held none in between has to look again");
@@ -258,7 +246,7 @@ fn an_image_is_kept_whatever_is_compacted() {
     world.batch(&[vec![(7, None)]]);
     let revision = world.model.revision;
     world.compact(revision);
-    flush(&mut world);
+    flush_and_purge(&mut world);
     // The history that belongs to it.
     let first = world.flushed + 1;
     put_all(&mut world, 3000);
@@ -266,7 +254,7 @@ fn an_image_is_kept_whatever_is_compacted() {
     for _ in 0..4 {
         put_all(&mut world, 3000);
         world.compact(world.model.revision);
-        flush(&mut world);
+        flush_and_purge(&mut world);
     }
     let keys = |deleted| world.engine.keys_of(&image, &KeyRange::all(), deleted, 100).unwrap();
     assert_eq!((image.revision(), keys(false).len(), keys(true).len()), (revision, 59, 1));

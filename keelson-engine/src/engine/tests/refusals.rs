@@ -118,9 +118,7 @@ fn a_full_disk_gives_up_the_table_and_nothing_else() {
     world.freeze();
     for free in [0, 10, 300, 3000, 20_000] {
         world.disk.set_free_bytes(Some(free));
-        let tables =
-            |world: &World| world.disk.list().unwrap().iter().filter(|name| name.ends_with(".tab")).count();
-        let before = (tables(&world), world.engine.stats().tables);
+        let before = (world.files(".tab"), world.engine.stats().tables);
         let mut full = 0;
         for _ in 0..6 {
             match world.engine.maintain_step(1 << 20) {
@@ -131,7 +129,7 @@ fn a_full_disk_gives_up_the_table_and_nothing_else() {
         }
         assert!(full > 1, "tried again with {free} bytes");
         assert_eq!(world.engine.stats().tables, before.1);
-        assert!(tables(&world) <= before.0 + 1, "no half tables pile up");
+        assert!(world.files(".tab") <= before.0 + 1, "no half tables pile up");
         world.check(&KeyRange::all(), world.model.revision, 10);
     }
     world.disk.set_free_bytes(None);

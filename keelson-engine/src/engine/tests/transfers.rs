@@ -12,7 +12,7 @@ use crate::disk::{Disk, MemoryDisk};
 use crate::engine::{Engine, Work};
 use crate::log::{Kind, Record};
 use crate::mvcc::{PageStep, PastVersion};
-use crate::table::{Applied, Direction, KeyMeta, KeyRange, Write};
+use crate::table::{Applied, Direction, KeyRange, Write};
 use crate::types::{FileId, Pointer, Revision, Space, Value};
 
 const KEYS: u16 = 24;
@@ -173,7 +173,7 @@ impl Store {
         let mut writes = Vec::new();
         for deleted in [false, true] {
             for meta in self.engine.keys_of(&image, &KeyRange::all(), deleted, usize::MAX).unwrap() {
-                let plain = self.plain(&meta);
+                let plain = Plain::read(&self.engine, &meta);
                 writes.push(write_of(Space::Kv, &plain, i8::from(!deleted)));
                 writes.extend(attachment(&plain).map(|entry| write_of(Space::Lease, &entry, 1)));
             }
@@ -188,17 +188,11 @@ impl Store {
         copy
     }
 
-    fn plain(&self, meta: &KeyMeta) -> Plain {
-        let KeyMeta { key, create, modified, version, lease, value } = meta.clone();
-        let value = value.map(|value| self.engine.value(&value).unwrap());
-        Plain { key, revision: modified, create, version, lease, value }
-    }
-
     fn scan(&self, space: Space, main: i64, direction: Direction) -> Vec<Plain> {
         let mut found = Vec::new();
         self.engine.scan(space, &KeyRange::all(), main, direction, usize::MAX, &mut found).unwrap();
         assert_eq!(self.engine.count(space, &KeyRange::all(), main).unwrap(), found.len() as u64);
-        found.iter().map(|meta| self.plain(meta)).collect()
+        found.iter().map(|meta| Plain::read(&self.engine, meta)).collect()
     }
 
     fn digest(&self, to: i64) -> u32 {
@@ -308,7 +302,8 @@ impl Pair {
         assert!(store.scan(Space::Kv, main, Direction::Forward) == want, "keys at {main}");
         assert!(store.scan(Space::Kv, main, Direction::Backward).iter().eq(want.iter().rev()));
         for key in (0..KEYS).map(key) {
-            let got = store.engine.get(Space::Kv, &key, main).unwrap().map(|meta| store.plain(&meta));
+            let meta = store.engine.get(Space::Kv, &key, main).unwrap();
+            let got = meta.map(|meta| Plain::read(&store.engine, &meta));
             assert!(got.as_ref() == want.iter().find(|plain| plain.key == key), "get at {main}");
         }
         let mut entries: Vec<Plain> = want.iter().filter_map(attachment).collect();
@@ -324,10 +319,10 @@ impl Pair {
             let image = other.engine.image().unwrap();
             for PastVersion { meta, newest } in store.pages(main) {
                 let later = other.engine.last_change(&image, &meta.key, main).unwrap() > Some(meta.modified);
-                changes.push((store.plain(&meta), newest && !later));
+                changes.push((Plain::read(&store.engine, &meta), newest && !later));
             }
             let history = store.engine.history(Space::Kv, &all, compacted, main).unwrap();
-            events.extend(history.iter().map(|meta| store.plain(meta)));
+            events.extend(history.iter().map(|meta| Plain::read(&store.engine, meta)));
         }
         changes.sort_by_key(|(plain, _)| plain.revision);
         events.sort_by_key(|plain| plain.revision);
@@ -441,9 +436,7 @@ fn a_table_with_transfers_has_the_golden_bytes() {
     assert_eq!(engine.get(Space::Kv, b"b", 9).unwrap().unwrap().modified, Revision { main: 4, sub: 2 });
 
     let name = disk.list().unwrap().into_iter().find(|name| name.ends_with(".tab")).unwrap();
-    let file = disk.open(&name).unwrap();
-    let mut bytes = vec![0; file.len().unwrap() as usize];
-    file.read_at(0, &mut bytes).unwrap();
+    let bytes = disk.file_bytes(&name).unwrap();
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/transfers.tab");
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(path, &bytes).unwrap();

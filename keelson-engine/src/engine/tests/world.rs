@@ -9,7 +9,7 @@ use super::model::{Model, Plain};
 use crate::batch::{Change, Decoder, Encoder, Header, Item, Op};
 use crate::disk::{Disk, MemoryDisk};
 use crate::engine::{Engine, Opened, Options, Work};
-use crate::error::{Error, Result};
+use crate::error::Error;
 use crate::log::{Entry, Kind, LogOptions, Record};
 use crate::mvcc::PageStep;
 use crate::table::{Applied, Direction, KeyMeta, KeyRange, Write};
@@ -315,6 +315,17 @@ impl World {
         panic!("maintenance does not come to rest");
     }
 
+    /// Freezes the memtable, which must be possible, and works until there is nothing to do.
+    pub(crate) fn flush(&mut self) {
+        assert!(self.freeze());
+        self.settle();
+    }
+
+    /// How many files have a name that ends in `suffix`.
+    pub(crate) fn files(&self, suffix: &str) -> usize {
+        self.disk.list().unwrap().iter().filter(|name| name.ends_with(suffix)).count()
+    }
+
     /// Lets go of the log up to the last flush.
     pub(crate) fn purge(&mut self) {
         self.engine.log().purge(GROUP, 1, self.flushed);
@@ -411,24 +422,13 @@ impl World {
     }
 
     fn compare(&self, got: &[KeyMeta], want: &[Plain]) {
-        let got: Vec<Plain> = got.iter().map(|meta| self.plain(meta).unwrap()).collect();
+        let got: Vec<Plain> = got.iter().map(|meta| Plain::read(&self.engine, meta)).collect();
         let short = |plain: &Plain| {
             (plain.key.slice(..2.min(plain.key.len())), plain.revision, plain.value.is_some())
         };
         let shorts = |plains: &[Plain]| plains.iter().map(short).collect::<Vec<_>>();
         assert_eq!(shorts(&got), shorts(want));
         assert!(got == want, "metadata or values differ");
-    }
-
-    fn plain(&self, meta: &KeyMeta) -> Result<Plain> {
-        Ok(Plain {
-            key: meta.key.clone(),
-            revision: meta.modified,
-            create: meta.create,
-            version: meta.version,
-            lease: meta.lease,
-            value: meta.value.as_ref().map(|value| self.engine.value(value)).transpose()?,
-        })
     }
 }
 

@@ -319,16 +319,9 @@ fn the_random_runs_take_all_the_paths_that_they_are_for() {
     let mut total = Coverage::default();
     for _ in 0..150 {
         let steps = proptest::collection::vec(step(), 80).new_tree(&mut runner).unwrap().current();
-        let mut world = World::new();
+        let mut world = World { coverage: total, ..World::new() };
         steps.iter().for_each(|step| world.run(step));
-        let seen = world.coverage;
-        total.power_cuts += seen.power_cuts;
-        total.at_stake += seen.at_stake;
-        total.survivors += seen.survivors;
-        total.released += seen.released;
-        total.poisoned += seen.poisoned;
-        total.footers += seen.footers;
-        total.reused += seen.reused;
+        total = world.coverage;
     }
     let Coverage { power_cuts, at_stake, survivors, released, reused, poisoned, footers } = total;
     assert!(power_cuts > 30 && at_stake > 5 && survivors > 5 && poisoned > 10, "{total:?}");
