@@ -59,7 +59,6 @@ scale_for_ever() {
 }
 
 start_cluster
-await "$CLUSTER_PID" has_version_3
 kube up "$(client_urls)" || abort "kube-apiserver did not start"
 kube components
 kube k create namespace large >/dev/null

@@ -22,7 +22,6 @@ prepare_run
 
 CLUSTER_OPTIONS=(--status) FLAGS=(--raft-groups 3 --bcrypt-cost 4 --election-timeout 3000)
 start_cluster
-await "$CLUSTER_PID" has_version_3
 "$SERVER" policy set - --endpoints "$(client_url 1)" >/dev/null \
   <<<'{"quotas": [{"prefix": "/registry/secrets/", "soft_bytes": 16777216, "hard_bytes": 67108864}]}'
 
