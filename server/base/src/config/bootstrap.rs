@@ -12,7 +12,7 @@ use super::ids;
 use super::resolver::Resolver;
 use super::settings::Config;
 use crate::errors::ConfigError;
-use crate::values::members::InitialMember;
+use crate::values::members::{InitialMember, pairs};
 use crate::values::url::Url;
 
 impl Config {
@@ -160,15 +160,6 @@ impl Config {
 /// The share of several raft groups in the cluster ID, so that members with different groups reject each other.
 fn division_id(division: &Division) -> Option<u64> {
     (division.groups > 1).then(|| ids::member_id(&division.boundaries, &division.groups.to_string()))
-}
-
-/// The members in the flag's notation.
-fn pairs(members: &[InitialMember]) -> String {
-    let pairs: Vec<String> = members
-        .iter()
-        .flat_map(|member| member.peer_urls.iter().map(move |url| format!("{}={url}", member.name)))
-        .collect();
-    pairs.join(",")
 }
 
 #[cfg(test)]

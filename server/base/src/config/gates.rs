@@ -55,52 +55,29 @@ impl Default for FeatureGates {
 
 impl FeatureGates {
     /// Name, stage and state of each.
-    pub fn named(&self) -> [(&'static str, &'static str, bool); 11] {
+    pub fn named(mut self) -> [(&'static str, &'static str, bool); 11] {
+        self.each().map(|(name, stage, on)| (name, stage, *on))
+    }
+
+    fn each(&mut self) -> [(&'static str, &'static str, &mut bool); 11] {
         [
-            ("AllAlpha", "ALPHA", self.all_alpha),
-            ("AllBeta", "BETA", self.all_beta),
-            ("CompactHashCheck", "ALPHA", self.compact_hash_check),
-            ("FastLeaseKeepAlive", "BETA", self.fast_lease_keep_alive),
-            ("InitialCorruptCheck", "ALPHA", self.initial_corrupt_check),
-            ("LeaseCheckpoint", "ALPHA", self.lease_checkpoint),
-            ("LeaseCheckpointPersist", "ALPHA", self.lease_checkpoint_persist),
-            ("PriorityRequest", "ALPHA", self.priority_request),
-            ("SetMemberLocalAddr", "ALPHA", self.set_member_local_addr),
-            ("StopGRPCServiceOnDefrag", "ALPHA", self.stop_grpc_service_on_defrag),
-            ("TxnModeWriteWithSharedBuffer", "BETA", self.txn_mode_write_with_shared_buffer),
+            ("AllAlpha", "ALPHA", &mut self.all_alpha),
+            ("AllBeta", "BETA", &mut self.all_beta),
+            ("CompactHashCheck", "ALPHA", &mut self.compact_hash_check),
+            ("FastLeaseKeepAlive", "BETA", &mut self.fast_lease_keep_alive),
+            ("InitialCorruptCheck", "ALPHA", &mut self.initial_corrupt_check),
+            ("LeaseCheckpoint", "ALPHA", &mut self.lease_checkpoint),
+            ("LeaseCheckpointPersist", "ALPHA", &mut self.lease_checkpoint_persist),
+            ("PriorityRequest", "ALPHA", &mut self.priority_request),
+            ("SetMemberLocalAddr", "ALPHA", &mut self.set_member_local_addr),
+            ("StopGRPCServiceOnDefrag", "ALPHA", &mut self.stop_grpc_service_on_defrag),
+            ("TxnModeWriteWithSharedBuffer", "BETA", &mut self.txn_mode_write_with_shared_buffer),
         ]
     }
 
-    fn set_all_alpha(&mut self, on: bool) {
-        self.all_alpha = on;
-        self.compact_hash_check = on;
-        self.initial_corrupt_check = on;
-        self.lease_checkpoint = on;
-        self.lease_checkpoint_persist = on;
-        self.priority_request = on;
-        self.set_member_local_addr = on;
-        self.stop_grpc_service_on_defrag = on;
-    }
-
-    fn set_all_beta(&mut self, on: bool) {
-        self.all_beta = on;
-        self.fast_lease_keep_alive = on;
-        self.txn_mode_write_with_shared_buffer = on;
-    }
-
-    fn gate(&mut self, name: &str) -> Option<&mut bool> {
-        Some(match name {
-            "CompactHashCheck" => &mut self.compact_hash_check,
-            "FastLeaseKeepAlive" => &mut self.fast_lease_keep_alive,
-            "InitialCorruptCheck" => &mut self.initial_corrupt_check,
-            "LeaseCheckpoint" => &mut self.lease_checkpoint,
-            "LeaseCheckpointPersist" => &mut self.lease_checkpoint_persist,
-            "PriorityRequest" => &mut self.priority_request,
-            "SetMemberLocalAddr" => &mut self.set_member_local_addr,
-            "StopGRPCServiceOnDefrag" => &mut self.stop_grpc_service_on_defrag,
-            "TxnModeWriteWithSharedBuffer" => &mut self.txn_mode_write_with_shared_buffer,
-            _ => return None,
-        })
+    /// Sets all gates of `stage`.
+    fn set_all(&mut self, stage: &str, on: bool) {
+        self.each().into_iter().filter(|(_, of, _)| *of == stage).for_each(|(.., gate)| *gate = on);
     }
 }
 
@@ -120,15 +97,16 @@ impl FromStr for FeatureGates {
                 .parse()
                 .map_err(|error| ValueError::new(format!("invalid value of {name}={value}: {error}")))?;
             match name {
-                "AllAlpha" => gates.set_all_alpha(on),
-                "AllBeta" => gates.set_all_beta(on),
+                "AllAlpha" => gates.set_all("ALPHA", on),
+                "AllBeta" => gates.set_all("BETA", on),
                 _ => named.push((name, on)),
             }
         }
         for (name, on) in named {
-            *gates
-                .gate(name)
-                .ok_or_else(|| ValueError::new(format!("unrecognized feature gate: {name}")))? = on;
+            let Some((.., gate)) = gates.each().into_iter().find(|(known, ..)| *known == name) else {
+                return Err(ValueError::new(format!("unrecognized feature gate: {name}")));
+            };
+            *gate = on;
         }
         Ok(gates)
     }

@@ -10,16 +10,14 @@ use sorted::DynSort as _;
 
 /// The id of a member that the cluster starts with.
 pub fn member_id(peer_urls: &[String], token: &str) -> u64 {
-    let mut hash = hash_of_urls(peer_urls);
-    hash.update(token);
-    first_eight(hash)
+    let mut sorted: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
+    sorted.dyn_sort();
+    first_eight(Sha1::new_with_prefix(sorted.concat() + token))
 }
 
 /// The id of a member that is added to a running cluster at `unix_seconds`.
 pub fn added_member_id(peer_urls: &[String], unix_seconds: i64) -> u64 {
-    let mut hash = hash_of_urls(peer_urls);
-    hash.update(unix_seconds.to_string());
-    first_eight(hash)
+    member_id(peer_urls, &unix_seconds.to_string())
 }
 
 /// The id of the cluster that starts with these members.
@@ -31,16 +29,6 @@ pub fn cluster_id(member_ids: &[u64]) -> u64 {
         hash.update(id.to_be_bytes());
     }
     first_eight(hash)
-}
-
-fn hash_of_urls(peer_urls: &[String]) -> Sha1 {
-    let mut sorted: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
-    sorted.dyn_sort();
-    let mut hash = Sha1::new();
-    for url in sorted {
-        hash.update(url);
-    }
-    hash
 }
 
 fn first_eight(hash: Sha1) -> u64 {

@@ -17,7 +17,7 @@ use super::DiscoveryError;
 use crate::client::{Client, ClientError, ClientOptions, interval};
 use crate::protocol::pb::etcdserverpb as pb;
 use crate::protocol::pb::mvccpb::KeyValue;
-use crate::values::members::{InitialMember, parse_members};
+use crate::values::members::{InitialMember, pairs, parse_members};
 
 /// The backoff doubles this many times at most, starting from one second.
 const PAUSE_DOUBLINGS_MAX: u32 = 8;
@@ -73,8 +73,11 @@ impl Registry {
         let key = Bytes::from(format!("{}/{id:x}", self.folder()));
         // Do not register in a cluster that is already full.
         first(self.entries(&client).await?.0, size, &key)?;
-        let put =
-            pb::PutRequest { key: key.clone(), value: text(myself).into(), ..pb::PutRequest::default() };
+        let put = pb::PutRequest {
+            key: key.clone(),
+            value: pairs(std::slice::from_ref(myself)).into(),
+            ..pb::PutRequest::default()
+        };
         self.in_time(client.kv().put(put)).await?;
         tracing::info!(key = %String::from_utf8_lossy(&key), "registered this member in the discovery service");
         let (entries, mut revision) = self.entries(&client).await?;
@@ -169,12 +172,6 @@ fn first(mut entries: Vec<Entry>, size: usize, key: &[u8]) -> Result<Vec<Entry>,
     Ok(entries)
 }
 
-/// Formats a member's registration: `NAME=URL` for each peer URL, separated by commas.
-fn text(member: &InitialMember) -> String {
-    let pairs: Vec<String> = member.peer_urls.iter().map(|url| format!("{}={url}", member.name)).collect();
-    pairs.join(",")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -183,13 +180,7 @@ mod tests {
     async fn each_failure_allows_more_time_to_connect() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoints = vec![format!("https://{}", silent.local_addr().unwrap())];
-        let store = ClientOptions {
-            endpoints,
-            trusts_anybody: true,
-            trusted_ca: None,
-            certificate: None,
-            user: None,
-        };
+        let store = ClientOptions { endpoints, trusts_anybody: true, ..ClientOptions::default() };
         let registry = Registry { token: "t".to_owned(), store, request_timeout: Duration::from_secs(5) };
         let myself = InitialMember { name: "a".to_owned(), peer_urls: Vec::new() };
         for (failures, want) in [(0, "within 5s"), (1, "within 10s"), (8, "within 80s")] {

@@ -1,4 +1,4 @@
-//! Parses the `NAME=URL` member lists of `--initial-cluster` and of a discovery registry.
+//! Parses and formats the `NAME=URL` member lists of `--initial-cluster` and of a discovery registry.
 
 use sorted::{DynSort as _, VecMap};
 
@@ -28,4 +28,11 @@ pub(crate) fn parse_members(text: &str) -> Result<Vec<InitialMember>, ValueError
             InitialMember { name, peer_urls }
         })
         .collect())
+}
+
+/// Formats `NAME=URL` for each peer URL of `members`, separated by commas.
+pub(crate) fn pairs(members: &[InitialMember]) -> String {
+    let pairs =
+        members.iter().flat_map(|it| it.peer_urls.iter().map(move |url| format!("{}={url}", it.name)));
+    pairs.collect::<Vec<_>>().join(",")
 }

@@ -18,7 +18,8 @@ use std::time::Duration;
 use size::{SignedSize, Size};
 
 /// Why a text is not a value of the type asked for. The flag's name is added by whoever knows it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct ValueError(String);
 
 impl ValueError {
@@ -27,14 +28,6 @@ impl ValueError {
         ValueError(text.into())
     }
 }
-
-impl fmt::Display for ValueError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for ValueError {}
 
 /// What a flag takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

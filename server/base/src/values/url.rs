@@ -173,13 +173,7 @@ impl FromStr for UrlList {
 
 impl fmt::Display for UrlList {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (position, url) in self.0.iter().enumerate() {
-            if position > 0 {
-                out.write_str(",")?;
-            }
-            out.write_str(url.as_str())?;
-        }
-        Ok(())
+        out.write_str(&Vec::from_iter(self.0.iter().map(Url::as_str)).join(","))
     }
 }
 

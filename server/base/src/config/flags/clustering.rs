@@ -1,6 +1,5 @@
 //! Section Clustering: who the members are, and what they keep of history.
 
-use std::fmt;
 use std::str::FromStr;
 
 use crate::values::url::UrlList;
@@ -115,15 +114,6 @@ impl FromStr for ClusterState {
             "existing" => Ok(ClusterState::Existing),
             _ => Err(ValueError::new("invalid value: expected new or existing")),
         }
-    }
-}
-
-impl fmt::Display for ClusterState {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
-            ClusterState::New => "new",
-            ClusterState::Existing => "existing",
-        })
     }
 }
 

@@ -196,7 +196,7 @@ fn each_class_of_flag_works() {
         ("--corrupt-check-time=5s", |c| format!("{:?}", c.compare_interval), "5s"),
         ("--scrub-interval=90m", |c| format!("{:?}", c.scrub_interval), "5400s"),
         ("--nospace-alarm-stays", |c| c.nospace_alarm_stays.to_string(), "true"),
-        ("--initial-cluster-state=existing", |c| c.initial_cluster_state.to_string(), "existing"),
+        ("--initial-cluster-state=existing", |c| format!("{:?}", c.initial_cluster_state), "Existing"),
     ];
     for (args, show, want) in cases {
         assert_eq!(show(&config(args)), *want, "{args}");
