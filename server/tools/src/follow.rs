@@ -12,14 +12,11 @@ mod backlog;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, stream};
 use raft::ImportedChange;
 use raft::request::KeyValue;
 use tokio::sync::oneshot;
 
-use crate::client::{Client, ClientError, Failover, REQUEST_TIMEOUT, interval, within};
-use crate::protocol::pb::etcdserverpb::watch_request::RequestUnion;
-use crate::protocol::pb::etcdserverpb::{WatchCreateRequest, WatchRequest};
+use crate::client::{Client, ClientError, Failover, REQUEST_TIMEOUT, within};
 use crate::protocol::pb::mvccpb;
 
 /// After this long without a response, the member is probed: one that is cut off from its peers keeps its
@@ -149,12 +146,7 @@ impl Watcher {
     }
 
     async fn watch(&mut self, client: &Client) -> Result<std::convert::Infallible> {
-        let ((key, range_end), start_revision) = (interval(b""), self.revision + 1);
-        let create = WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
-        let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        // The watch lasts as long as the request stream.
-        let requests = stream::once(std::future::ready(create)).chain(stream::pending());
-        let mut responses = within(REQUEST_TIMEOUT, client.watch().watch(requests)).await?.into_inner();
+        let mut responses = within(REQUEST_TIMEOUT, client.watch_prefix(b"", self.revision + 1)).await?;
         loop {
             let response = tokio::select! {
                 biased;

@@ -14,7 +14,7 @@ use prometheus::IntCounter;
 use tokio::time::{Instant, sleep};
 
 use super::continuity::Continuity;
-use super::{Client, ClientError, ClientOptions, Result};
+use super::{Client, ClientError, ClientOptions, Result, pb};
 
 /// The time limit of an ordinary request. It is above etcd's own, so that the server's error comes first.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,6 +83,21 @@ impl Failover {
     /// The current revision, by a linearizable read.
     pub async fn revision(&self) -> Result<i64> {
         self.call(async |client| client.revision().await).await
+    }
+
+    /// Reads keys, by [`Failover::call`].
+    pub async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse> {
+        self.call(async |client| Ok(client.kv().range(request.clone()).await?.into_inner())).await
+    }
+
+    /// The hash of the history up to `revision`; 0 is the newest.
+    pub async fn hash_kv(&self, revision: i64) -> Result<pb::HashKvResponse> {
+        let hashed = self.call_untimed(async |client| {
+            // The member may not have applied it yet.
+            client.revision().await?;
+            Ok(client.maintenance().hash_kv(pb::HashKvRequest { revision }).await?.into_inner())
+        });
+        hashed.await
     }
 
     /// Runs `request`, which must be safe to repeat, with [`REQUEST_TIMEOUT`] for each attempt.
@@ -154,7 +169,7 @@ impl Failover {
     /// retry time. Starts after `rank` times `PAUSE`.
     async fn dial(&self, index: usize, rank: usize) -> Result<Client> {
         let endpoint = &self.cluster.options.endpoints[index];
-        let options = ClientOptions { endpoints: vec![endpoint.clone()], ..self.cluster.options.clone() };
+        let options = self.cluster.options.only(endpoint);
         sleep(PAUSE.saturating_mul(rank.try_into().unwrap_or(u32::MAX))).await;
         let started = Instant::now();
         loop {

@@ -20,14 +20,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tonic::Status;
+use futures_util::{StreamExt as _, stream};
+use tonic::{Status, Streaming};
 
 use crate::protocol::pb::etcdserverpb as pb;
 pub use choice::Rank;
 pub use connection::Connection;
 pub use failover::{Failover, REQUEST_TIMEOUT, within};
 pub use keelson_proto::rpc;
-pub use options::{ClientOptions, PemPaths};
+pub use options::ClientOptions;
 use rpc::etcdserverpb::auth_client::AuthClient;
 use rpc::etcdserverpb::cluster_client::ClusterClient;
 use rpc::etcdserverpb::kv_client::KvClient;
@@ -197,6 +198,20 @@ impl Client {
     #[must_use]
     pub fn watch(&self) -> WatchClient<Connection> {
         WatchClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
+    }
+
+    /// Watches the keys with `prefix`, from `start_revision` on.
+    pub async fn watch_prefix(
+        &self,
+        prefix: &[u8],
+        start_revision: i64,
+    ) -> Result<Streaming<pb::WatchResponse>> {
+        let (key, range_end) = interval(prefix);
+        let create = pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
+        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+        // Keep the request stream open, since closing it may end the watch.
+        let requests = stream::iter([pb::WatchRequest { request_union }]).chain(stream::pending());
+        Ok(self.watch().watch(requests).await?.into_inner())
     }
 
     /// The Lease service.

@@ -19,19 +19,11 @@ pub struct ClientOptions {
     /// The CA file that verifies the server's certificate; `None` uses the system's CAs.
     pub trusted_ca: Option<PathBuf>,
     /// The client certificate.
-    pub certificate: Option<PemPaths>,
+    pub certificate: Option<PemFiles>,
     /// Name and password.
     pub user: Option<(String, String)>,
     /// Skip the verification of the server's certificate.
     pub trusts_anybody: bool,
-}
-
-/// A certificate and its key, as PEM files.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names say it")]
-pub struct PemPaths {
-    pub certificate: PathBuf,
-    pub key: PathBuf,
 }
 
 impl std::fmt::Debug for ClientOptions {
@@ -42,6 +34,12 @@ impl std::fmt::Debug for ClientOptions {
 }
 
 impl ClientOptions {
+    /// The same options for `endpoint` alone.
+    #[must_use]
+    pub fn only(&self, endpoint: &str) -> ClientOptions {
+        ClientOptions { endpoints: vec![endpoint.to_owned()], ..self.clone() }
+    }
+
     /// Moves `endpoint` to the end after a failure, so that the next connection prefers the others.
     pub fn demote(&mut self, endpoint: &str) {
         self.endpoints.dyn_sort_by_key(|other| other == endpoint);
@@ -71,9 +69,7 @@ impl ClientOptions {
             Some(path) => ServerTrust::CaFile(path),
             None => ServerTrust::System,
         };
-        let certificate =
-            self.certificate.clone().map(|PemPaths { certificate, key }| PemFiles { certificate, key });
-        let mut config = client_config(trust, certificate.as_ref())
+        let mut config = client_config(trust, self.certificate.as_ref())
             .map_err(|error| ClientError::Options(error.to_string()))?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Some(Arc::new(config)))

@@ -2,9 +2,10 @@
 
 use super::flags::{ClusteringFlags, DiscoveryFallback};
 use super::given::{Given, broken_rule};
-use crate::client::{ClientOptions, PemPaths};
+use crate::client::ClientOptions;
 use crate::discovery::{Discovery, Records, Registry};
 use crate::errors::ConfigError;
+use crate::tls::PemFiles;
 
 /// Whether discovery is configured.
 pub(crate) fn is_asked(flags: &ClusteringFlags) -> bool {
@@ -61,7 +62,7 @@ pub(crate) fn discovery(flags: &ClusteringFlags, given: &[Given]) -> Result<Opti
 fn store(flags: &ClusteringFlags) -> ClientOptions {
     let path = |text: &String| (!text.is_empty()).then(|| text.into());
     let (certificate, key) = (path(&flags.discovery_cert), path(&flags.discovery_key));
-    let certificate = certificate.zip(key).map(|(certificate, key)| PemPaths { certificate, key });
+    let certificate = certificate.zip(key).map(|(certificate, key)| PemFiles { certificate, key });
     let trusted_ca = path(&flags.discovery_cacert);
     let trusts_anybody = flags.discovery_insecure_skip_tls_verify.0;
     let is_secure = !flags.discovery_insecure_transport.0

@@ -10,7 +10,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
 use sorted::DynSort as _;
 
 use super::DiscoveryError;
@@ -124,14 +123,7 @@ impl Registry {
 
     /// Waits for a change to the registrations after `revision`.
     async fn wait(&self, client: &Client, revision: i64) -> Result<(), ClientError> {
-        let (key, range_end) = interval(self.folder().as_bytes());
-        let create =
-            pb::WatchCreateRequest { key, range_end, start_revision: revision + 1, ..Default::default() };
-        let create = pb::watch_request::RequestUnion::CreateRequest(create);
-        let request = pb::WatchRequest { request_union: Some(create) };
-        // Keep the request stream open, since closing it may end the watch.
-        let requests = stream::iter([request]).chain(stream::pending());
-        let mut answers = client.watch().watch(requests).await?.into_inner();
+        let mut answers = client.watch_prefix(self.folder().as_bytes(), revision + 1).await?;
         loop {
             let answer = answers.message().await?.filter(|answer| !answer.canceled);
             let ended = || ClientError::Unreachable("the watch for other members was closed".to_owned());

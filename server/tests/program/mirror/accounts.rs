@@ -1,8 +1,9 @@
 //! The mirror between clusters with different users, roles and credentials.
 
-use server_base::client::{Client, ClientOptions, PemPaths};
+use server_base::client::{Client, ClientOptions};
 use server_base::protocol::pb::authpb::Permission;
 use server_base::protocol::pb::etcdserverpb as pb;
+use server_base::tls::PemFiles;
 
 use super::{Mirror, connect};
 use crate::common::auth::new_password;
@@ -82,7 +83,7 @@ async fn each_side_has_its_own_ca_certificate_and_password() {
         let options = ClientOptions {
             endpoints: vec![address.to_string()],
             trusted_ca: Some(ca.clone()),
-            certificate: Some(PemPaths { certificate: certificate.clone(), key: key.clone() }),
+            certificate: Some(PemFiles { certificate: certificate.clone(), key: key.clone() }),
             ..ClientOptions::default()
         };
         let (ca, certificate, key) = (ca.display(), certificate.display(), key.display());

@@ -132,11 +132,7 @@ pub async fn save_cluster(
             },
         }
         tokio::time::sleep(ATTEMPT_PAUSE).await;
-        client = Client::connect(&ClientOptions {
-            endpoints: vec![client.endpoint().to_owned()],
-            ..options.clone()
-        })
-        .await?;
+        client = Client::connect(&options.only(client.endpoint())).await?;
     }
 }
 

@@ -88,8 +88,7 @@ impl Candidate {
         endpoints: impl Iterator<Item = &String>,
     ) -> Vec<std::result::Result<Candidate, String>> {
         let connect = async |endpoint: &String| {
-            let options = ClientOptions { endpoints: vec![endpoint.clone()], ..options.clone() };
-            let asked = async { Candidate::ask(Client::connect(&options).await?).await };
+            let asked = async { Candidate::ask(Client::connect(&options.only(endpoint)).await?).await };
             asked.await.map_err(|error| match error {
                 ClientError::Unreachable(reason) => reason,
                 error => format!("{}: {error}", endpoint.escape_debug()),

@@ -9,7 +9,8 @@ use std::sync::OnceLock;
 use clap::ArgAction;
 use clap::builder::BoolishValueParser;
 
-use crate::client::{ClientOptions, PemPaths};
+use crate::client::ClientOptions;
+use crate::tls::PemFiles;
 
 /// Client credentials and verification of the server's certificate: etcdctl's flags and variables.
 #[derive(Debug, Clone, clap::Args)]
@@ -82,7 +83,7 @@ impl AccessFlags {
         ClientOptions {
             endpoints: endpoints.collect(),
             trusted_ca: self.cacert.clone(),
-            certificate: paths.map(|(certificate, key)| PemPaths { certificate, key }),
+            certificate: paths.map(|(certificate, key)| PemFiles { certificate, key }),
             user,
             trusts_anybody: self.insecure_skip_tls_verify,
         }

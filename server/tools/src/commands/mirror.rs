@@ -15,9 +15,10 @@ use super::Failure;
 use super::flags::{StoreFlags, parse};
 use super::progress::{Progress, Unit, log_to_stderr};
 use super::waiting::{asked, stop_signal};
-use crate::client::{ClientOptions, PemPaths};
+use crate::client::ClientOptions;
 use crate::logging::Level;
 use crate::mirror::{self, MirrorError, MirrorOptions, Mirrored};
+use crate::tls::PemFiles;
 
 /// The help text after the flags.
 const HOW: &str = "\
@@ -89,7 +90,7 @@ impl TargetFlags {
             (options.trusted_ca, options.trusts_anybody) = (self.to_cacert, false);
         }
         if let Some((certificate, key)) = self.to_cert.zip(self.to_key) {
-            options.certificate = Some(PemPaths { certificate, key });
+            options.certificate = Some(PemFiles { certificate, key });
         }
         if let Some(user) = &self.to_user {
             options.user = match (self.to_password, user.split_once(':')) {

@@ -5,8 +5,7 @@ use raft::request::KeyValue;
 use raft::{Asker, ImportTail, LoggedRequest, PastChange};
 
 use super::{MigrateError, Result, beside};
-use crate::client::{ClientError, Failover};
-use crate::protocol::pb::etcdserverpb::{HashKvRequest, HashKvResponse};
+use crate::client::Failover;
 use crate::protocol::stored::Hasher;
 
 /// Compacts `store`, which ends at `revision`, to the source's compaction revision, and checks that both have
@@ -22,7 +21,7 @@ pub(super) async fn verify(
     bump_marker: Option<Revision>,
 ) -> Result<(ImportTail, Option<u32>)> {
     let hashed = |mut store| beside(move || hash(&mut store, bump_marker).map(|hash| (store, hash)));
-    let (there, here) = tokio::join!(source_hash(source, revision), hashed(store));
+    let (there, here) = tokio::join!(source.hash_kv(revision), hashed(store));
     let (mut store, mut here) = here?;
     let there = match there {
         Ok(there) if there.compact_revision >= here.compacted => there,
@@ -30,7 +29,7 @@ pub(super) async fn verify(
         // At the compaction revision, etcd 3.4 returns no hash, and later versions return the one from before
         // the compaction.
         _ => {
-            let newest = source_hash(source, 0).await?;
+            let newest = source.hash_kv(0).await?;
             if newest.header.is_none_or(|it| it.revision != revision)
                 || newest.compact_revision < here.compacted
             {
@@ -47,15 +46,6 @@ pub(super) async fn verify(
         return Err(MigrateError::Differs { revision, here: here.hash, there: there.hash });
     }
     Ok((store, Some(here.hash)))
-}
-
-async fn source_hash(source: &Failover, revision: i64) -> std::result::Result<HashKvResponse, ClientError> {
-    let hashed = source.call_untimed(async |client| {
-        // The member may not have applied it yet.
-        client.revision().await?;
-        Ok(client.maintenance().hash_kv(HashKvRequest { revision }).await?.into_inner())
-    });
-    hashed.await
 }
 
 /// The history's hash, as etcd's HashKV computes it.

@@ -81,6 +81,5 @@ pub(super) async fn is_written_since(source: &Failover, revision: i64) -> Result
 
 async fn cluster_id(cluster: &Failover) -> std::result::Result<u64, ClientError> {
     let no_key = RangeRequest { key: "\0".into(), count_only: true, ..RangeRequest::default() };
-    let response = cluster.call(async |client| Ok(client.kv().range(no_key.clone()).await?)).await?;
-    Ok(response.into_inner().header.map_or(0, |header| header.cluster_id))
+    Ok(cluster.range(no_key).await?.header.map_or(0, |header| header.cluster_id))
 }

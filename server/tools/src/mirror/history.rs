@@ -14,7 +14,7 @@ use super::{MirrorError, Result, source_error, target_error};
 use crate::client::{ClientError, Failover};
 use crate::diff;
 use crate::follow::{FollowError, Follower};
-use crate::protocol::pb::etcdserverpb::{CompactionRequest, HashKvRequest, HashKvResponse, RangeRequest};
+use crate::protocol::pb::etcdserverpb::{CompactionRequest, HashKvResponse, RangeRequest};
 use crate::protocol::pb::mvccpb::KeyValue;
 use crate::scan::{Snapshot, on_wire, prefix_range};
 
@@ -154,8 +154,8 @@ impl Snapshot for Keys<'_> {
     async fn page(&self, range: &KeyRange, limit: usize) -> Result<Vec<KeyValue>> {
         let (&Keys(cluster, revision, failed), (key, range_end)) = (self, on_wire(range));
         let request = RangeRequest { key, range_end, revision, limit: limit as i64, ..Default::default() };
-        match cluster.call(async |client| Ok(client.kv().range(request.clone()).await?)).await {
-            Ok(response) => Ok(response.into_inner().kvs),
+        match cluster.range(request).await {
+            Ok(response) => Ok(response.kvs),
             Err(error) if error.is_compacted() => Err(FollowError::Compacted(revision).into()),
             Err(error) => Err(failed(error)),
         }
@@ -180,7 +180,7 @@ async fn oldest(cluster: &Failover, mut from: i64, mut to: i64) -> std::result::
     while from < to {
         let revision = from + (to - from) / 2;
         let no_key = RangeRequest { key: "\0".into(), revision, ..RangeRequest::default() };
-        match cluster.call(async |client| Ok(client.kv().range(no_key.clone()).await?)).await {
+        match cluster.range(no_key).await {
             Ok(_) => to = revision,
             Err(error) if error.is_compacted() => from = revision + 1,
             Err(error) => return Err(error),
@@ -192,12 +192,7 @@ async fn oldest(cluster: &Failover, mut from: i64, mut to: i64) -> std::result::
 /// The cluster's HashKV at `revision`; `None` if that is compacted. etcd 3.4 reports the compaction revision
 /// itself as compacted too.
 async fn hash(cluster: &Failover, revision: i64) -> std::result::Result<Option<HashKvResponse>, ClientError> {
-    let hashed = cluster.call_untimed(async |client| {
-        // The member may not have applied it yet.
-        client.revision().await?;
-        Ok(client.maintenance().hash_kv(HashKvRequest { revision }).await?.into_inner())
-    });
-    match hashed.await {
+    match cluster.hash_kv(revision).await {
         Err(error) if error.is_compacted() => Ok(None),
         hashed => hashed.map(Some),
     }

@@ -102,8 +102,7 @@ async fn adjacent(run: &[ImportedChange], target: &Failover) -> Result<usize, Cl
             count_only: true,
             ..pb::RangeRequest::default()
         };
-        let found = target.call(async |client| Ok(client.kv().range(request.clone()).await?)).await?;
-        if usize::try_from(found.into_inner().count) == Ok(count) {
+        if usize::try_from(target.range(request).await?.count) == Ok(count) {
             low = count;
         } else {
             high = count - 1;
@@ -117,7 +116,7 @@ async fn adjacent(run: &[ImportedChange], target: &Failover) -> Result<usize, Cl
 async fn lease_of(deletions: &[ImportedChange], target: &Failover) -> Result<Option<i64>, ClientError> {
     // With `keys_only`, etcd omits the lease.
     let first = pb::RangeRequest { key: deletions[0].pair.key.clone(), ..pb::RangeRequest::default() };
-    let found = target.call(async |client| Ok(client.kv().range(first.clone()).await?)).await?.into_inner();
+    let found = target.range(first).await?;
     let Some(id) = found.kvs.first().map(|pair| pair.lease).filter(|id| *id != 0) else { return Ok(None) };
     let Some(mut lease) = describe(target, &[id], true).await?.pop().flatten() else { return Ok(None) };
     lease.keys.sort_unstable();

@@ -26,8 +26,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 /// Reads the cluster's current revision, with a request that needs no permission outside `range`.
 pub(super) async fn newest(cluster: &Failover, range: &KeyRange) -> Result<i64> {
     let request = pb::RangeRequest { key: range.start.clone(), count_only: true, ..Default::default() };
-    let response = cluster.call(async |client| Ok(client.kv().range(request.clone()).await?)).await?;
-    Ok(response.into_inner().header.map_or(0, |header| header.revision))
+    Ok(cluster.range(request).await?.header.map_or(0, |header| header.revision))
 }
 
 /// The deletions in `range` after the oldest readable revision and up to `revision`, oldest first and without
