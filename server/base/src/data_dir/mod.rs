@@ -309,7 +309,7 @@ pub fn remove_checkpoint(path: &Path) {
     }
 }
 
-fn failed(path: &Path, error: &std::io::Error) -> ServeError {
+pub(crate) fn failed(path: &Path, error: &std::io::Error) -> ServeError {
     ServeError::DataDir { path: path.display().to_string(), reason: error.to_string() }
 }
 

@@ -88,10 +88,16 @@ impl Database {
         Ok(database)
     }
 
+    /// The items of `bucket`; none if it does not exist.
+    fn items(&self, bucket: &str) -> Result<impl Iterator<Item = Result<(Vec<u8>, Vec<u8>)>>> {
+        let mut items = self.0.bucket(bucket)?;
+        Ok(std::iter::from_fn(move || items.as_mut()?.next_item().transpose()))
+    }
+
     /// A value of etcd's `meta` bucket.
     fn fact(&self, name: &str) -> Result<Option<Vec<u8>>> {
-        let Some(mut facts) = self.0.bucket("meta")? else { return Ok(None) };
-        while let Some((key, value)) = facts.next_item()? {
+        for item in self.items("meta")? {
+            let (key, value) = item?;
             if key == name.as_bytes() {
                 return Ok(Some(value));
             }
@@ -140,21 +146,14 @@ impl Database {
     }
 
     fn stored_members(&self) -> Result<Vec<StoredMember>> {
-        let Some(mut stored) = self.0.bucket("members")? else { return Ok(Vec::new()) };
-        let mut members = Vec::new();
-        while let Some((_, value)) = stored.next_item()? {
-            members.push(
-                serde_json::from_slice(&value).map_err(|_| ReadError::Foreign("malformed member record"))?,
-            );
-        }
-        Ok(members)
+        let malformed = |_| ReadError::Foreign("malformed member record");
+        self.items("members")?.map(|item| serde_json::from_slice(&item?.1).map_err(malformed)).collect()
     }
 
     pub(super) fn alarms(&self) -> Result<Alarms> {
-        let Some(mut stored) = self.0.bucket("alarm")? else { return Ok(Alarms::new()) };
         let mut alarms = Alarms::new();
-        while let Some((key, _)) = stored.next_item()? {
-            let alarm = etcdserverpb::AlarmMember::decode(&key[..]);
+        for item in self.items("alarm")? {
+            let alarm = etcdserverpb::AlarmMember::decode(&item?.0[..]);
             let alarm = alarm.map_err(|_| ReadError::Foreign("malformed alarm record"))?;
             alarms.insert((alarm.member_id, alarm.alarm));
         }
@@ -165,8 +164,8 @@ impl Database {
     /// none.
     pub(super) fn compacted(&self) -> Result<i64> {
         let mut newest = 0;
-        let Some(mut facts) = self.0.bucket("meta")? else { return Ok(0) };
-        while let Some((key, value)) = facts.next_item()? {
+        for item in self.items("meta")? {
+            let (key, value) = item?;
             if key == b"finishedCompactRev" || key == b"scheduledCompactRev" {
                 newest = newest.max(revision(&value).map_or(0, |(revision, _)| revision.main));
             }
@@ -175,10 +174,9 @@ impl Database {
     }
 
     pub(crate) fn leases(&self) -> Result<Vec<GrantedLease>> {
-        let Some(mut stored) = self.0.bucket("lease")? else { return Ok(Vec::new()) };
         let mut leases = Vec::new();
-        while let Some((_, value)) = stored.next_item()? {
-            let Ok(StoredLease { id, ttl, remaining_ttl }) = StoredLease::decode(&value[..]) else {
+        for item in self.items("lease")? {
+            let Ok(StoredLease { id, ttl, remaining_ttl }) = StoredLease::decode(&item?.1[..]) else {
                 continue;
             };
             let left_seconds = if remaining_ttl > 0 { remaining_ttl } else { ttl };
@@ -200,31 +198,28 @@ impl Database {
     /// Users and roles, and whether authentication is enabled.
     pub fn accounts(&self) -> Result<Accounts> {
         let mut accounts = Accounts::default();
-        if let Some(mut facts) = self.0.bucket("auth")? {
-            while let Some((key, value)) = facts.next_item()? {
-                match &key[..] {
-                    b"authEnabled" => accounts.enabled = value == [1],
-                    b"authRevision" => accounts.revision = value.try_into().map_or(0, u64::from_be_bytes),
-                    _ => {}
-                }
+        for item in self.items("auth")? {
+            let (key, value) = item?;
+            match &key[..] {
+                b"authEnabled" => accounts.enabled = value == [1],
+                b"authRevision" => accounts.revision = value.try_into().map_or(0, u64::from_be_bytes),
+                _ => {}
             }
         }
-        if let Some(mut stored) = self.0.bucket("authRoles")? {
-            while let Some((name, value)) = stored.next_item()? {
-                let role = authpb::Role::decode(&value[..])
-                    .map_err(|_| ReadError::Foreign("malformed role record"))?;
-                let permissions = role.key_permission.into_iter().filter_map(permission_of).collect();
-                accounts.roles.push(RoleRecord { name: text(name)?, permissions });
-            }
+        for item in self.items("authRoles")? {
+            let (name, value) = item?;
+            let role =
+                authpb::Role::decode(&value[..]).map_err(|_| ReadError::Foreign("malformed role record"))?;
+            let permissions = role.key_permission.into_iter().filter_map(permission_of).collect();
+            accounts.roles.push(RoleRecord { name: text(name)?, permissions });
         }
-        if let Some(mut stored) = self.0.bucket("authUsers")? {
-            while let Some((name, value)) = stored.next_item()? {
-                let user = authpb::User::decode(&value[..])
-                    .map_err(|_| ReadError::Foreign("malformed user record"))?;
-                let has_password = !user.options.is_some_and(|options| options.no_password);
-                let password = has_password.then_some(user.password);
-                accounts.users.push(UserRecord { name: text(name)?, password, roles: user.roles });
-            }
+        for item in self.items("authUsers")? {
+            let (name, value) = item?;
+            let user =
+                authpb::User::decode(&value[..]).map_err(|_| ReadError::Foreign("malformed user record"))?;
+            let has_password = !user.options.is_some_and(|options| options.no_password);
+            let password = has_password.then_some(user.password);
+            accounts.users.push(UserRecord { name: text(name)?, password, roles: user.roles });
         }
         Ok(accounts)
     }

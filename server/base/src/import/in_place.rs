@@ -28,7 +28,7 @@ pub use super::tail::EntryId;
 use super::tail::{Extent, Owner};
 use super::{ImportOptions, write};
 use crate::config::Config;
-use crate::data_dir::{self, ETCD_SOURCE, IMPORTED_STORE, has_store, make_new as new_data_dir};
+use crate::data_dir::{self, ETCD_SOURCE, IMPORTED_STORE, failed, has_store, make_new as new_data_dir};
 use crate::errors::ServeError;
 use crate::settings::Settings;
 
@@ -254,8 +254,4 @@ fn check_unchanged(data_dir: &Path, store: &Path, import: &str) -> Result<(), Se
         "etcd's data in {member} {finding} since it was imported into {store}. To keep Keelson's data, move {member} away; \
          to use etcd's, move {store} away and start with {import}"
     )))
-}
-
-fn failed(path: &Path, error: &io::Error) -> ServeError {
-    ServeError::DataDir { path: path.display().to_string(), reason: error.to_string() }
 }

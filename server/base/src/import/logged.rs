@@ -20,66 +20,77 @@ use crate::protocol::translate;
 struct Stored {
     #[prost(message, optional, tag = "100")]
     header: Option<Header>,
-    #[prost(message, optional, tag = "3")]
-    range: Option<Ignored>,
-    #[prost(message, optional, tag = "4")]
-    put: Option<pb::PutRequest>,
-    #[prost(message, optional, tag = "5")]
-    delete_range: Option<pb::DeleteRangeRequest>,
-    #[prost(message, optional, tag = "6")]
-    txn: Option<NestedTxn>,
-    #[prost(message, optional, tag = "7")]
-    compaction: Option<pb::CompactionRequest>,
-    #[prost(message, optional, tag = "8")]
-    lease_grant: Option<pb::LeaseGrantRequest>,
-    #[prost(message, optional, tag = "9")]
-    lease_revoke: Option<pb::LeaseRevokeRequest>,
-    #[prost(message, optional, tag = "10")]
-    alarm: Option<pb::AlarmRequest>,
-    #[prost(message, optional, tag = "11")]
-    lease_checkpoint: Option<pb::LeaseCheckpointRequest>,
-    #[prost(message, optional, tag = "1000")]
-    auth_enable: Option<Ignored>,
-    #[prost(message, optional, tag = "1011")]
-    auth_disable: Option<Ignored>,
-    #[prost(message, optional, tag = "1012")]
-    authenticate: Option<Ignored>,
-    #[prost(message, optional, tag = "1013")]
-    auth_status: Option<Ignored>,
-    #[prost(message, optional, tag = "1100")]
-    user_add: Option<pb::AuthUserAddRequest>,
-    #[prost(message, optional, tag = "1101")]
-    user_delete: Option<pb::AuthUserDeleteRequest>,
-    #[prost(message, optional, tag = "1102")]
-    user_get: Option<Ignored>,
-    #[prost(message, optional, tag = "1103")]
-    user_change_password: Option<pb::AuthUserChangePasswordRequest>,
-    #[prost(message, optional, tag = "1104")]
-    user_grant_role: Option<pb::AuthUserGrantRoleRequest>,
-    #[prost(message, optional, tag = "1105")]
-    user_revoke_role: Option<pb::AuthUserRevokeRoleRequest>,
-    #[prost(message, optional, tag = "1106")]
-    user_list: Option<Ignored>,
-    #[prost(message, optional, tag = "1107")]
-    role_list: Option<Ignored>,
-    #[prost(message, optional, tag = "1200")]
-    role_add: Option<pb::AuthRoleAddRequest>,
-    #[prost(message, optional, tag = "1201")]
-    role_delete: Option<pb::AuthRoleDeleteRequest>,
-    #[prost(message, optional, tag = "1202")]
-    role_get: Option<Ignored>,
-    #[prost(message, optional, tag = "1203")]
-    role_grant_permission: Option<pb::AuthRoleGrantPermissionRequest>,
-    #[prost(message, optional, tag = "1204")]
-    role_revoke_permission: Option<pb::AuthRoleRevokePermissionRequest>,
-    #[prost(message, optional, tag = "1300")]
-    cluster_version_set: Option<Ignored>,
-    #[prost(message, optional, tag = "1301")]
-    member_attributes_set: Option<Ignored>,
-    #[prost(message, optional, tag = "1302")]
-    downgrade_info_set: Option<Ignored>,
-    #[prost(message, optional, tag = "9900")]
-    downgrade_version_test: Option<Ignored>,
+    #[prost(
+        oneof = "Request",
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 1000, 1011, 1012, 1013, 1100, 1101, 1102, 1103, 1104, 1105, \
+                1106, 1107, 1200, 1201, 1202, 1203, 1204, 1300, 1301, 1302, 9900"
+    )]
+    request: Option<Request>,
+}
+
+/// The types of request. Each tag must also be listed in [`Stored`].
+#[derive(Clone, PartialEq, prost::Oneof)]
+enum Request {
+    #[prost(message, tag = "3")]
+    Range(Ignored),
+    #[prost(message, tag = "4")]
+    Put(pb::PutRequest),
+    #[prost(message, tag = "5")]
+    DeleteRange(pb::DeleteRangeRequest),
+    #[prost(message, tag = "6")]
+    Txn(NestedTxn),
+    #[prost(message, tag = "7")]
+    Compaction(pb::CompactionRequest),
+    #[prost(message, tag = "8")]
+    LeaseGrant(pb::LeaseGrantRequest),
+    #[prost(message, tag = "9")]
+    LeaseRevoke(pb::LeaseRevokeRequest),
+    #[prost(message, tag = "10")]
+    Alarm(pb::AlarmRequest),
+    #[prost(message, tag = "11")]
+    LeaseCheckpoint(pb::LeaseCheckpointRequest),
+    #[prost(message, tag = "1000")]
+    AuthEnable(Ignored),
+    #[prost(message, tag = "1011")]
+    AuthDisable(Ignored),
+    #[prost(message, tag = "1012")]
+    Authenticate(Ignored),
+    #[prost(message, tag = "1013")]
+    AuthStatus(Ignored),
+    #[prost(message, tag = "1100")]
+    UserAdd(pb::AuthUserAddRequest),
+    #[prost(message, tag = "1101")]
+    UserDelete(pb::AuthUserDeleteRequest),
+    #[prost(message, tag = "1102")]
+    UserGet(Ignored),
+    #[prost(message, tag = "1103")]
+    UserChangePassword(pb::AuthUserChangePasswordRequest),
+    #[prost(message, tag = "1104")]
+    UserGrantRole(pb::AuthUserGrantRoleRequest),
+    #[prost(message, tag = "1105")]
+    UserRevokeRole(pb::AuthUserRevokeRoleRequest),
+    #[prost(message, tag = "1106")]
+    UserList(Ignored),
+    #[prost(message, tag = "1107")]
+    RoleList(Ignored),
+    #[prost(message, tag = "1200")]
+    RoleAdd(pb::AuthRoleAddRequest),
+    #[prost(message, tag = "1201")]
+    RoleDelete(pb::AuthRoleDeleteRequest),
+    #[prost(message, tag = "1202")]
+    RoleGet(Ignored),
+    #[prost(message, tag = "1203")]
+    RoleGrantPermission(pb::AuthRoleGrantPermissionRequest),
+    #[prost(message, tag = "1204")]
+    RoleRevokePermission(pb::AuthRoleRevokePermissionRequest),
+    #[prost(message, tag = "1300")]
+    ClusterVersionSet(Ignored),
+    #[prost(message, tag = "1301")]
+    MemberAttributesSet(Ignored),
+    #[prost(message, tag = "1302")]
+    DowngradeInfoSet(Ignored),
+    #[prost(message, tag = "9900")]
+    DowngradeVersionTest(Ignored),
 }
 
 /// etcd's `RequestHeader`, which identifies the user.
@@ -125,101 +136,67 @@ pub(super) fn meaning(data: &[u8]) -> Result<Meaning, &'static str> {
         name: header.username,
         revision: header.auth_revision,
     });
-    let change = |change| Ok(Meaning::Requests(asker.clone(), vec![LoggedRequest::Auth(change)]));
-    let request = |request| Ok(Meaning::Requests(asker.clone(), vec![request]));
-    if let Some(put) = stored.put {
-        return request(LoggedRequest::Put(translate::put(put)));
-    }
-    if let Some(delete) = stored.delete_range {
-        return request(LoggedRequest::DeleteRange(translate::delete_range(delete)));
-    }
-    if let Some(txn) = stored.txn {
-        if txn.is_too_deep {
-            return Err("a transaction that is nested too deeply");
+    let auth = LoggedRequest::Auth;
+    let request = match stored.request.ok_or("a request of an unknown type")? {
+        Request::Put(put) => LoggedRequest::Put(translate::put(put)),
+        Request::DeleteRange(delete) => LoggedRequest::DeleteRange(translate::delete_range(delete)),
+        Request::Txn(txn) if txn.is_too_deep => return Err("a transaction that is nested too deeply"),
+        Request::Txn(txn) => match translate::txn(txn.request) {
+            txn if is_known(&txn) => LoggedRequest::Txn(txn),
+            _ => return Err("an operation of an unknown type"),
+        },
+        Request::Compaction(compaction) => LoggedRequest::Compact(compaction.revision),
+        Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl }) => {
+            LoggedRequest::LeaseGrant(LeaseGrant { id, ttl_seconds: ttl })
         }
-        let txn = translate::txn(txn.request);
-        return if is_known(&txn) {
-            request(LoggedRequest::Txn(txn))
-        } else {
-            Err("an operation of an unknown type")
-        };
-    }
-    if let Some(compaction) = stored.compaction {
-        return request(LoggedRequest::Compact(compaction.revision));
-    }
-    if let Some(pb::LeaseGrantRequest { id, ttl }) = stored.lease_grant {
-        return request(LoggedRequest::LeaseGrant(LeaseGrant { id, ttl_seconds: ttl }));
-    }
-    if let Some(revoke) = stored.lease_revoke {
-        return request(LoggedRequest::LeaseRevoke(revoke.id));
-    }
-    if let Some(alarm) = stored.alarm {
-        return Ok(Meaning::Alarm(alarm));
-    }
-    if let Some(told) = stored.lease_checkpoint {
-        let left = |lease: pb::LeaseCheckpoint| LoggedRequest::LeaseLeft {
-            id: lease.id,
-            left_seconds: lease.remaining_ttl,
-        };
-        return Ok(Meaning::Requests(asker, told.checkpoints.into_iter().map(left).collect()));
-    }
-    if stored.auth_enable.is_some() {
-        return change(AuthChange::Enable);
-    }
-    if stored.auth_disable.is_some() {
-        return change(AuthChange::Disable);
-    }
-    if let Some(user) = stored.user_add {
-        let needs_one = !user.options.is_some_and(|options| options.no_password);
-        let password = if needs_one { Some(hash(&user.password, &user.hashed_password)?) } else { None };
-        return change(AuthChange::AddUser { name: user.name, password });
-    }
-    if let Some(user) = stored.user_delete {
-        return change(AuthChange::DeleteUser { name: user.name });
-    }
-    if let Some(user) = stored.user_change_password {
-        let password = hash(&user.password, &user.hashed_password)?;
-        return change(AuthChange::ChangePassword { name: user.name, password });
-    }
-    if let Some(grant) = stored.user_grant_role {
-        return change(AuthChange::GrantRole { user: grant.user, role: grant.role });
-    }
-    if let Some(revoke) = stored.user_revoke_role {
-        return change(AuthChange::RevokeRole { user: revoke.name, role: revoke.role });
-    }
-    if let Some(role) = stored.role_add {
-        return change(AuthChange::AddRole { name: role.name });
-    }
-    if let Some(role) = stored.role_delete {
-        return change(AuthChange::DeleteRole { name: role.role });
-    }
-    if let Some(grant) = stored.role_grant_permission {
-        let permission =
-            grant.perm.and_then(translate::permission_of).ok_or("a permission of an unknown type")?;
-        return change(AuthChange::GrantPermission { role: grant.name, permission });
-    }
-    if let Some(pb::AuthRoleRevokePermissionRequest { role, key, range_end }) = stored.role_revoke_permission
-    {
-        return change(AuthChange::RevokePermission { role, key, range_end });
-    }
-    let changes_nothing = [
-        stored.range,
-        stored.authenticate,
-        stored.auth_status,
-        stored.user_get,
-        stored.user_list,
-        stored.role_list,
-        stored.role_get,
-        stored.cluster_version_set,
-        stored.member_attributes_set,
-        stored.downgrade_info_set,
-        stored.downgrade_version_test,
-    ];
-    if changes_nothing.iter().any(Option::is_some) {
-        Ok(Meaning::Nothing)
-    } else {
-        Err("a request of an unknown type")
-    }
+        Request::LeaseRevoke(revoke) => LoggedRequest::LeaseRevoke(revoke.id),
+        Request::Alarm(alarm) => return Ok(Meaning::Alarm(alarm)),
+        Request::LeaseCheckpoint(told) => {
+            let left = |lease: pb::LeaseCheckpoint| LoggedRequest::LeaseLeft {
+                id: lease.id,
+                left_seconds: lease.remaining_ttl,
+            };
+            return Ok(Meaning::Requests(asker, told.checkpoints.into_iter().map(left).collect()));
+        }
+        Request::AuthEnable(_) => auth(AuthChange::Enable),
+        Request::AuthDisable(_) => auth(AuthChange::Disable),
+        Request::UserAdd(user) => {
+            let needs_one = !user.options.is_some_and(|options| options.no_password);
+            let password = if needs_one { Some(hash(&user.password, &user.hashed_password)?) } else { None };
+            auth(AuthChange::AddUser { name: user.name, password })
+        }
+        Request::UserDelete(user) => auth(AuthChange::DeleteUser { name: user.name }),
+        Request::UserChangePassword(user) => {
+            let password = hash(&user.password, &user.hashed_password)?;
+            auth(AuthChange::ChangePassword { name: user.name, password })
+        }
+        Request::UserGrantRole(grant) => auth(AuthChange::GrantRole { user: grant.user, role: grant.role }),
+        Request::UserRevokeRole(revoke) => {
+            auth(AuthChange::RevokeRole { user: revoke.name, role: revoke.role })
+        }
+        Request::RoleAdd(role) => auth(AuthChange::AddRole { name: role.name }),
+        Request::RoleDelete(role) => auth(AuthChange::DeleteRole { name: role.role }),
+        Request::RoleGrantPermission(grant) => {
+            let permission =
+                grant.perm.and_then(translate::permission_of).ok_or("a permission of an unknown type")?;
+            auth(AuthChange::GrantPermission { role: grant.name, permission })
+        }
+        Request::RoleRevokePermission(pb::AuthRoleRevokePermissionRequest { role, key, range_end }) => {
+            auth(AuthChange::RevokePermission { role, key, range_end })
+        }
+        Request::Range(_)
+        | Request::Authenticate(_)
+        | Request::AuthStatus(_)
+        | Request::UserGet(_)
+        | Request::UserList(_)
+        | Request::RoleList(_)
+        | Request::RoleGet(_)
+        | Request::ClusterVersionSet(_)
+        | Request::MemberAttributesSet(_)
+        | Request::DowngradeInfoSet(_)
+        | Request::DowngradeVersionTest(_) => return Ok(Meaning::Nothing),
+    };
+    Ok(Meaning::Requests(asker, vec![request]))
 }
 
 /// Decodes the password hash in a logged request. Fails if there is only a plaintext password: up to 3.4,
@@ -261,7 +238,8 @@ mod tests {
                 failure: vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestTxn(inner)) }],
                 ..pb::TxnRequest::default()
             });
-            let stored = Stored { txn: Some(NestedTxn { request, is_too_deep: false }), ..Stored::default() };
+            let request = Some(Request::Txn(NestedTxn { request, is_too_deep: false }));
+            let stored = Stored { header: None, request };
             assert_eq!(meaning(&stored.encode_to_vec()).err(), want, "{depth}");
         }
     }

@@ -71,38 +71,28 @@ impl Source {
     ) -> Result<Source, String> {
         let ttl_seconds_min =
             i64::try_from((settings.election_ms * 3 / 2).div_ceil(1000)).unwrap_or(i64::MAX);
-        folder(path, wal_dir, extent, ttl_seconds_min)
-    }
-}
-
-fn folder(
-    path: &Path,
-    wal_dir: Option<&Path>,
-    extent: Extent,
-    ttl_seconds_min: i64,
-) -> Result<Source, String> {
-    let candidates = [path.join("member"), path.to_owned()];
-    let has_database = |folder: &&PathBuf| folder.join("snap").join("db").is_file();
-    let folder = candidates
-        .iter()
-        .find(has_database)
-        .ok_or("not an etcd data directory: member/snap/db is missing")?;
-    let log_folder = wal_dir.map_or_else(|| folder.join("wal"), Path::to_owned);
-    if !log_folder.is_dir() {
-        return Err(format!(
-            "no WAL found in {}: set --wal-dir as it was set for etcd",
-            log_folder.display()
-        ));
-    }
-    let database = folder.join("snap").join("db");
-    let lock = lock(&database)?;
-    let file = open(&database)?;
-    let len = file.len().map_err(|error| error.to_string())?;
-    let text = |error: &dyn std::fmt::Display| format!("{}: {error}", database.display());
-    let database = Reader::open(file, len).and_then(Database::new).map_err(|error| text(&error))?;
-    let alarms = database.alarms().map_err(|error| text(&error))?;
-    let founders = founders(&log_folder, database.applied_index().map_err(|error| text(&error))?);
-    let position = match &founders {
+        let candidates = [path.join("member"), path.to_owned()];
+        let has_database = |folder: &&PathBuf| folder.join("snap").join("db").is_file();
+        let folder = candidates
+            .iter()
+            .find(has_database)
+            .ok_or("not an etcd data directory: member/snap/db is missing")?;
+        let log_folder = wal_dir.map_or_else(|| folder.join("wal"), Path::to_owned);
+        if !log_folder.is_dir() {
+            return Err(format!(
+                "no WAL found in {}: set --wal-dir as it was set for etcd",
+                log_folder.display()
+            ));
+        }
+        let database = folder.join("snap").join("db");
+        let lock = lock(&database)?;
+        let file = open(&database)?;
+        let len = file.len().map_err(|error| error.to_string())?;
+        let text = |error: &dyn std::fmt::Display| format!("{}: {error}", database.display());
+        let database = Reader::open(file, len).and_then(Database::new).map_err(|error| text(&error))?;
+        let alarms = database.alarms().map_err(|error| text(&error))?;
+        let founders = founders(&log_folder, database.applied_index().map_err(|error| text(&error))?);
+        let position = match &founders {
         Some(members) => {
             Position { index: members.len() as u64, term: 1, voters: members.iter().map(|it| it.id).collect() }
         }
@@ -111,10 +101,11 @@ fn folder(
              `keelson migrate` or import a snapshot from `etcdctl snapshot save`",
         )?,
     };
-    let log = Log::open(&log_folder, position.index, position.term).map_err(|error| error.to_string())?;
-    let tail = Tail::new(log, extent, position, alarms, ttl_seconds_min);
-    tail.each(&mut |_, _| Ok(())).map_err(|error: TailError| error.to_string())?;
-    Ok(Source { database, tail: Some(tail), founders, _lock: Some(lock) })
+        let log = Log::open(&log_folder, position.index, position.term).map_err(|error| error.to_string())?;
+        let tail = Tail::new(log, extent, position, alarms, ttl_seconds_min);
+        tail.each(&mut |_, _| Ok(())).map_err(|error: TailError| error.to_string())?;
+        Ok(Source { database, tail: Some(tail), founders, _lock: Some(lock) })
+    }
 }
 
 /// Returns the founding members from the WAL's first entries, if the database has applied exactly those

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use engine::disk::File;
 use prost::Message as _;
 
-use super::record::{Kind, Record, Stored};
+use super::record::{Kind, Stored};
 use super::{LogError, Result};
 
 /// The size of a frame header, and the alignment of frames.
@@ -31,19 +31,14 @@ const READ_BYTES: u64 = 1024 * 1024;
 /// to look like many overlapping records needs more.
 const SEARCH_PASSES_MAX: u64 = 16;
 
-/// The result of reading the next record.
-pub(super) enum Next {
-    /// An intact record.
-    Record {
-        /// The decoded record.
-        record: Record,
-        /// Its encoded length, bytes.
-        len: u64,
-        /// Where its frame begins.
-        frame_at: u64,
-    },
-    /// The end of the file's records.
-    End,
+/// An intact record.
+pub(super) struct Record {
+    pub(super) kind: Kind,
+    pub(super) data: Vec<u8>,
+    /// Its encoded length, bytes.
+    pub(super) len: u64,
+    /// Where its frame begins.
+    pub(super) frame_at: u64,
 }
 
 /// The result of reading a frame at an offset.
@@ -91,11 +86,11 @@ impl Frames {
         LogError::Damaged { file: self.name.clone(), at, reason }
     }
 
-    /// The next record.
+    /// The next record; `None` at the end of the file's records.
     ///
     /// # Errors
     /// [`LogError::Damaged`], [`LogError::Io`].
-    pub(super) fn next(&mut self) -> Result<Next> {
+    pub(super) fn next(&mut self) -> Result<Option<Record>> {
         let frame_at = self.at;
         let (stored, len, end) = match self.find(frame_at)? {
             Found::Frame { stored, len, end } => (stored, len, end),
@@ -117,27 +112,21 @@ impl Frames {
             }
             self.crc = sum;
         }
-        let record = match kind {
-            None => return Err(self.damaged(frame_at, "unknown record type")),
-            Some(Kind::Entry) => Record::Entry(data),
-            Some(Kind::State) => Record::State(data),
-            Some(Kind::Metadata) => Record::Metadata(data),
-            Some(Kind::Crc | Kind::Snapshot) => Record::Other,
-        };
+        let kind = kind.ok_or_else(|| self.damaged(frame_at, "unknown record type"))?;
         self.at = end;
-        Ok(Next::Record { record, len, frame_at })
+        Ok(Some(Record { kind, data, len, frame_at }))
     }
 
     /// Treats `at` as the end of the file's records, unless intact ones follow.
-    fn end(&mut self, at: u64) -> Result<Next> {
+    fn end(&mut self, at: u64) -> Result<Option<Record>> {
         if self.goes_on_after(at)? {
             return Err(self.damaged(at, "data is missing here, but intact records follow"));
         }
-        Ok(Next::End)
+        Ok(None)
     }
 
     /// Classifies the invalid frame from `at` to `end` as a torn write or as corruption.
-    fn torn(&mut self, at: u64, end: u64, reason: &'static str) -> Result<Next> {
+    fn torn(&mut self, at: u64, end: u64, reason: &'static str) -> Result<Option<Record>> {
         if self.is_last && self.has_empty_sector(at, end)? {
             self.end(at)
         } else {

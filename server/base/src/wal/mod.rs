@@ -24,8 +24,8 @@ use engine::disk::{DirDisk, Disk, File};
 use prost::Message as _;
 use sorted::DynSort as _;
 
-use frames::{Frames, HEAD_BYTES, Next};
-use record::{ConfChange, Entry, HardState, Stored};
+use frames::{Frames, HEAD_BYTES, Record};
+use record::{ConfChange, Entry, HardState, Kind, Stored};
 pub(crate) use record::{ConfChangeKind, EntryKind};
 
 /// Why a log cannot be used.
@@ -167,10 +167,10 @@ impl Log {
         for number in 0..count {
             let (name, file) = self.files[number].clone();
             let mut frames = Frames::open(name, file, crc, number + 1 == count)?;
-            while let Next::Record { record, len, frame_at } = frames.next()? {
+            while let Some(Record { kind, data, len, frame_at }) = frames.next()? {
                 let damaged = |reason| frames.damaged(frame_at, reason);
-                match record {
-                    record::Record::Entry(data) => {
+                match kind {
+                    Kind::Entry => {
                         let entry = Entry::decode(&data[..]).map_err(|_| damaged("malformed entry"))?;
                         let place = Place {
                             term: entry.term,
@@ -185,13 +185,13 @@ impl Log {
                         }
                         self.note(&entry, place).map_err(damaged)?;
                     }
-                    record::Record::State(data) => {
+                    Kind::State => {
                         let state =
                             HardState::decode(&data[..]).map_err(|_| damaged("malformed hard state"))?;
                         self.commit = state.commit;
                     }
-                    record::Record::Metadata(data) => self.metadata = data,
-                    record::Record::Other => {}
+                    Kind::Metadata => self.metadata = data,
+                    Kind::Crc | Kind::Snapshot => {}
                 }
             }
             crc = frames.crc();

@@ -28,19 +28,6 @@ pub(super) enum Kind {
     Snapshot = 5,
 }
 
-/// An intact record.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Record {
-    /// An [`Entry`].
-    Entry(Vec<u8>),
-    /// A [`HardState`].
-    State(Vec<u8>),
-    /// The ids of the member and its cluster.
-    Metadata(Vec<u8>),
-    /// A record that the import does not need.
-    Other,
-}
-
 /// `raftpb.Entry`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Entry {
