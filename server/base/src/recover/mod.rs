@@ -166,7 +166,9 @@ impl Source {
     }
 }
 
-fn offline_options(options: &engine::Options) -> engine::Options {
+/// `options` for a store that a tool reads or writes, and that serves no requests.
+#[must_use]
+pub fn offline_options(options: &engine::Options) -> engine::Options {
     let mut options = options.clone();
     options.log.seed = clock::seed();
     // The member creates its spare files when it starts.

@@ -23,10 +23,11 @@ use engine::disk::{DirDisk, PermissionWarning};
 use sorted::{DynSort as _, VecMap, VecSet};
 
 use super::entry::{Backup, Stored};
+use super::keys::Identities;
 use super::names::{
     ENDING, PART, content_id, is_data_directory, is_entry, is_ours, is_own, is_removable, parse_receipt,
 };
-use super::storage::{Decrypt, Storage, Upload, corrupt};
+use super::storage::{Storage, Upload, corrupt};
 use super::{BackupError, Result};
 pub(crate) use histories::Standing;
 pub(super) use lineage::Relative;
@@ -40,9 +41,10 @@ pub struct Catalogue {
     backups: Vec<Backup>,
     /// Names of `.backup` files that cannot be read, and why.
     unreadable: Vec<(String, io::Error)>,
-    permission_warnings: Vec<PermissionWarning>,
+    /// The paths that [`Catalogue::open`] could not restrict to their owner.
+    pub(crate) permission_warnings: Vec<PermissionWarning>,
     /// The private keys for reading encrypted backups.
-    pub(super) identities: Option<Box<dyn Decrypt>>,
+    pub(super) identities: Option<Identities>,
     /// The start time of the backup that the operator selected to restore from, if any, in Unix milliseconds.
     pub(super) chosen_ms: Option<u64>,
 }
@@ -94,12 +96,6 @@ impl Catalogue {
             identities: None,
             chosen_ms: None,
         })
-    }
-
-    /// Warnings about the paths that [`Catalogue::open`] could not restrict to their owner.
-    #[must_use]
-    pub(crate) fn permission_warnings(&self) -> &[PermissionWarning] {
-        &self.permission_warnings
     }
 
     /// The location's directory; `None` for an S3 bucket.

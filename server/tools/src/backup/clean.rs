@@ -22,7 +22,7 @@ use super::remote::blocking;
 use super::staging::Staging;
 use super::storage::Files;
 use super::{BackupError, Result, SaveOptions};
-use crate::util::clock;
+use crate::recover::offline_options;
 
 /// The size of one read.
 const READ_BYTES: u64 = 256 << 10;
@@ -88,15 +88,6 @@ pub(super) fn unusable(error: raft::Error) -> BackupError {
     BackupError::Folder(format!("no backup was added: {reason}"))
 }
 
-/// The options of a temporary engine, which never serves requests.
-pub(super) fn temporary_options() -> engine::Options {
-    let mut options = engine::Options::default();
-    options.log.seed = clock::seed();
-    // Nothing is written to it later, so it needs no spare files.
-    (options.log.reserve_bytes, options.log.pool_files, options.log.prepare_after_bytes) = (0, 0, u64::MAX);
-    options
-}
-
 /// Builds a store in `staging` by calling `fill`, and validates it.
 fn rewrite<T>(
     fill: impl FnOnce(Target) -> raft::Result<(RangeInclusive<i64>, T)>,
@@ -104,7 +95,8 @@ fn rewrite<T>(
 ) -> raft::Result<(Files, T)> {
     // A restore takes its members from its flags.
     let identity = Identity::new(Origin::alone(0, Member { id: 1, ..Member::default() }), 1);
-    let (expected, result) = fill((Arc::clone(staging) as Arc<dyn Disk>, temporary_options(), identity))?;
+    let options = offline_options(&engine::Options::default());
+    let (expected, result) = fill((Arc::clone(staging) as Arc<dyn Disk>, options, identity))?;
     let mut files = staging.files();
     files.retain(|(name, _)| name != "IDENTITY");
     let names = files.iter().map(|(name, _)| name.clone()).collect();

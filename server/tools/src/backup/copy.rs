@@ -26,9 +26,12 @@ use super::{BackupError, Result, SaveOptions, clean, remote};
 use crate::protocol::checkpoints::ZEROED;
 
 /// Why a copy has failed.
+#[derive(Debug, thiserror::Error)]
 pub(super) enum CopyError {
-    Checkpoints(Unusable),
-    Backup(BackupError),
+    #[error(transparent)]
+    Checkpoints(#[from] Unusable),
+    #[error(transparent)]
+    Backup(#[from] BackupError),
 }
 
 /// Copies the files of one backup.
@@ -188,18 +191,6 @@ impl Copier<'_> {
         // An entry that fails this could not be read again.
         self.backup.validate().map_err(|reason| invalid(&reason))?;
         Ok(meter.total)
-    }
-}
-
-impl From<Unusable> for CopyError {
-    fn from(error: Unusable) -> Self {
-        CopyError::Checkpoints(error)
-    }
-}
-
-impl From<BackupError> for CopyError {
-    fn from(error: BackupError) -> Self {
-        CopyError::Backup(error)
     }
 }
 

@@ -28,7 +28,7 @@ pub enum OfflineMode {
 }
 
 /// The catalogue entry of one backup.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Backup {
     pub(super) format: u32,
     /// A sequence number above those of all earlier backups, since clocks can go back. Backups without one
@@ -59,13 +59,13 @@ pub struct Backup {
     /// Whether the operator has chosen this backup's history over the others in the location. Later backups of
     /// that history inherit the mark while it is the current one, since this backup will be pruned.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) reinstated: bool,
+    pub(crate) reinstated: bool,
     /// Whether the cluster began with a restore or an import; see [`raft::Archive::was_imported`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) imported: bool,
     /// Whether the backup was added only because the operator accepted a fresh start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) fresh_start: bool,
+    pub(crate) fresh_start: bool,
     /// Whether a quorum confirmed that the backup has every write from before `made_ms`; `None` if a member
     /// did not report that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -82,14 +82,14 @@ pub struct Backup {
     pub(super) stale: bool,
     /// The replica sets that the backup has a checkpoint of, ascending. Empty if one checkpoint has all keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) sets: Vec<SetId>,
+    pub(crate) sets: Vec<SetId>,
     /// Whether the backup was rewritten from only the uncompacted data, and so has no timestamps of changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) clean: bool,
     /// Set if the backup was made from the data directories of stopped members. Clients may then have seen
     /// higher revisions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) offline: Option<OfflineMode>,
+    pub(crate) offline: Option<OfflineMode>,
     /// Whether the backup has format 4 but is not encrypted, which is the case for a plain offline backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) plain: bool,
@@ -152,12 +152,6 @@ impl Backup {
         self.made().to_string()
     }
 
-    /// The replica sets that the backup has a checkpoint of. Empty if one checkpoint has all keys.
-    #[must_use]
-    pub(crate) fn sets(&self) -> &[SetId] {
-        &self.sets
-    }
-
     /// Whether reading the backup needs a private key.
     #[must_use]
     pub(crate) fn is_encrypted(&self) -> bool {
@@ -171,13 +165,6 @@ impl Backup {
         self.clean
     }
 
-    /// The mode of a backup that was made from the data directories of stopped members; `None` for a backup
-    /// of running members.
-    #[must_use]
-    pub(crate) fn offline(&self) -> Option<OfflineMode> {
-        self.offline
-    }
-
     /// Whether the backup was taken without a quorum, and so may lack acknowledged writes.
     #[must_use]
     pub fn lacked_quorum(&self) -> bool {
@@ -189,19 +176,6 @@ impl Backup {
     #[must_use]
     pub(crate) fn was_verified(&self) -> bool {
         self.verified || self.clean
-    }
-
-    /// Whether the backup was added only because of
-    /// [`SaveOptions::accepts_fresh_start`](super::SaveOptions::accepts_fresh_start).
-    #[must_use]
-    pub(crate) fn is_fresh_start(&self) -> bool {
-        self.fresh_start
-    }
-
-    /// Whether the operator has [reinstated](super::SaveOptions::reinstates) its history.
-    #[must_use]
-    pub(crate) fn is_reinstated(&self) -> bool {
-        self.reinstated
     }
 
     /// The value of `--at` that restores `revision` from this backup.
@@ -337,29 +311,5 @@ pub(super) fn prefix(set: Option<SetId>) -> String {
 
 /// A backup that has no files yet.
 pub(super) fn empty(number: u64, made_ms: u64, cluster_id: u64) -> Backup {
-    Backup {
-        format: FORMAT,
-        number,
-        made_ms,
-        changed_ms: 0,
-        cluster_id,
-        revision: 0,
-        oldest: 0,
-        stores: BTreeMap::new(),
-        forks: BTreeMap::new(),
-        predecessors: Vec::new(),
-        reinstated: false,
-        imported: false,
-        fresh_start: false,
-        confirmed: None,
-        clocks: None,
-        verified: false,
-        stale: false,
-        sets: Vec::new(),
-        clean: false,
-        offline: None,
-        plain: false,
-        files: Vec::new(),
-        renamed: None,
-    }
+    Backup { format: FORMAT, number, made_ms, cluster_id, ..Backup::default() }
 }

@@ -39,7 +39,8 @@ impl DataDirs {
             locks.push(lock);
             disks.push((name, Arc::new(disk) as Arc<dyn Disk>));
         }
-        let survivors = Survivors::open(disks, &clean::temporary_options()).map_err(clean::unusable)?;
+        let options = crate::recover::offline_options(&engine::Options::default());
+        let survivors = Survivors::open(disks, &options).map_err(clean::unusable)?;
         Ok(DataDirs { survivors, locks })
     }
 

@@ -175,7 +175,7 @@ async fn share_intact(
             files.push((copy.name.clone(), catalogue.file(copy)?));
         }
         let names = copies.iter().map(|copy| copy.name.clone()).collect();
-        let mut corrupt = Checkpoints::new(backup.sets(), files).find_corrupt(&names).map_err(unusable)?;
+        let mut corrupt = Checkpoints::new(&backup.sets, files).find_corrupt(&names).map_err(unusable)?;
         for copy in copies {
             match corrupt.remove(&copy.name) {
                 None => backup.files.push(copy.clone()),

@@ -1,5 +1,5 @@
-//! Stores local copies of many backup files in one unnamed temporary file, so that they need only one file
-//! descriptor.
+//! Creates unnamed temporary files. A *spool* stores local copies of many backup files in one of them, so that
+//! they need only one file descriptor.
 
 use std::io::{self, IoSlice};
 use std::os::unix::fs::FileExt as _;
@@ -28,31 +28,41 @@ impl Spool {
         let mut state = self.state.lock();
         let (file, end) = match &mut *state {
             Some(state) => state,
-            // Created with mode 0600, and unlinked while it is still empty.
-            none => none.insert((Arc::new(tempfile::NamedTempFile::new_in(&self.directory)?.into_file()), 0)),
+            none => none.insert((create(&self.directory)?, 0)),
         };
         let start = *end;
         *end = start.checked_add(len).ok_or(io::ErrorKind::FileTooLarge)?;
-        Ok(Arc::new(Extent { file: Arc::clone(file), start, len }))
+        Ok(Arc::new(Temporary { file: Arc::clone(file), extent: Some((start, len)) }))
     }
+}
+
+/// Creates a temporary file of its own in `directory`, which grows as it is written.
+pub(super) fn unnamed(directory: &Path) -> io::Result<Arc<dyn File>> {
+    Ok(Arc::new(Temporary { file: create(directory)?, extent: None }))
+}
+
+fn create(directory: &Path) -> io::Result<Arc<std::fs::File>> {
+    // Created with mode 0600, and unlinked while it is still empty.
+    Ok(Arc::new(tempfile::NamedTempFile::new_in(directory)?.into_file()))
 }
 
 #[derive(Debug)]
-struct Extent {
+struct Temporary {
     file: Arc<std::fs::File>,
-    start: u64,
-    len: u64,
+    /// The start and the length of its part of a spool; `None` if it is all of `file`.
+    extent: Option<(u64, u64)>,
 }
 
-impl Extent {
-    /// The position in the spool of `len` bytes at `offset`.
+impl Temporary {
+    /// The position in `file` of `len` bytes at `offset`.
     fn locate(&self, offset: u64, len: usize) -> io::Result<u64> {
-        let fits = offset.checked_add(len as u64).is_some_and(|end| end <= self.len);
-        if fits { Ok(self.start + offset) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+        let Some((start, extent_len)) = self.extent else { return Ok(offset) };
+        let fits = offset.checked_add(len as u64).is_some_and(|end| end <= extent_len);
+        if fits { Ok(start + offset) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
 }
 
-impl File for Extent {
+impl File for Temporary {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
         self.file.read_exact_at(buf, self.locate(offset, buf.len())?)
     }
@@ -75,10 +85,10 @@ impl File for Extent {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.len)
+        self.extent.map_or_else(|| Ok(self.file.metadata()?.len()), |(_, len)| Ok(len))
     }
 
-    fn set_len(&self, _: u64) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        if self.extent.is_some() { Err(io::ErrorKind::Unsupported.into()) } else { self.file.set_len(len) }
     }
 }

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ use parking_lot::Mutex;
 use super::entry::prefix;
 use super::meter::Meter;
 use super::source::Source;
-use super::spool::Spool;
+use super::spool::{Spool, unnamed};
 use super::storage::Files;
 use super::{BackupError, Result};
 
@@ -80,8 +79,7 @@ impl Disk for Staging {
         if files.contains_key(name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        // Created with mode 0600, and unlinked while it is still empty.
-        let file: Arc<dyn File> = Arc::new(Unnamed(tempfile::NamedTempFile::new_in(&self.path)?.into_file()));
+        let file = unnamed(&self.path)?;
         files.insert(name.to_owned(), Arc::clone(&file));
         Ok(file)
     }
@@ -112,39 +110,5 @@ impl Disk for Staging {
     fn free_bytes(&self) -> io::Result<u64> {
         let stats = rustix::fs::statvfs(&self.path)?;
         Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
-    }
-}
-
-#[derive(Debug)]
-struct Unnamed(std::fs::File);
-
-impl File for Unnamed {
-    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
-        self.0.read_exact_at(buf, offset)
-    }
-
-    fn read_cached_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<bool> {
-        engine::disk::read_cached_at(&self.0, offset, buf)
-    }
-
-    fn write_at(&self, mut offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
-        for part in parts {
-            self.0.write_all_at(part, offset)?;
-            offset += part.len() as u64;
-        }
-        Ok(())
-    }
-
-    /// Does nothing: temporary files need not survive a crash.
-    fn sync(&self) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
     }
 }

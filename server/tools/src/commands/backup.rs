@@ -165,7 +165,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         Ok::<_, Failure>(saved)
     })??;
     drop(progress);
-    if flags.accept_fresh_start && !backup.is_fresh_start() {
+    if flags.accept_fresh_start && !backup.fresh_start {
         eprintln!(
             "keelson: warning: --accept-fresh-start was not needed; remove it, or a cluster that loses its data will displace these backups"
         );
@@ -246,7 +246,7 @@ async fn report_stored(client: &Client) {
 
 /// Warns of unreadable backups, which do not affect the others, and of files that other users can access.
 fn warn(catalogue: &Catalogue) {
-    for warning in catalogue.permission_warnings() {
+    for warning in &catalogue.permission_warnings {
         eprintln!("keelson: warning: {warning}");
     }
     for error in catalogue.unreadable() {
@@ -306,14 +306,14 @@ pub(super) fn check_all(
 }
 
 fn list(catalogue: &Catalogue) -> String {
-    let fresh_start = catalogue.backups().iter().rposition(Backup::is_fresh_start).unwrap_or(0);
+    let fresh_start = catalogue.backups().iter().rposition(|it| it.fresh_start).unwrap_or(0);
     let (standings, protected) = (catalogue.standings(), catalogue.protected());
     let newest = standings.iter().rfind(|(_, standing)| !standing.is_stale).map(|(backup, _)| *backup);
     let lines = standings.into_iter().enumerate().map(|(at, (backup, standing))| {
         let stale = if standing.is_stale { ", stale" } else { "" };
         let abandoned = match standing.is_abandoned {
             true if at < fresh_start => ", predates a fresh start",
-            true if newest.is_some_and(Backup::is_reinstated) => ", predates a reinstatement",
+            true if newest.is_some_and(|it| it.reinstated) => ", predates a reinstatement",
             true if newest.is_some_and(|newest| newest.replaces(backup)) => ", predates a recovery",
             true => ", predates a restore or a forced new cluster",
             false => "",
@@ -326,15 +326,15 @@ fn list(catalogue: &Catalogue) -> String {
 
 fn line(backup: &Backup) -> String {
     let Backup { oldest, revision, .. } = backup;
-    let sets: Vec<String> = backup.sets().iter().map(ToString::to_string).collect();
+    let sets: Vec<String> = backup.sets.iter().map(ToString::to_string).collect();
     let sets = if sets.is_empty() { String::new() } else { format!("replica sets {}, ", sets.join(" ")) };
-    let kind = match backup.offline() {
+    let kind = match backup.offline {
         Some(OfflineMode::NewestKeys) => "offline, newest keys, ",
         Some(_) => "offline, ",
         None if backup.is_clean() => "clean, ",
         None => "",
     };
-    let quorum = if backup.lacked_quorum() && backup.offline().is_none() { "no quorum, " } else { "" };
+    let quorum = if backup.lacked_quorum() && backup.offline.is_none() { "no quorum, " } else { "" };
     let encrypted = if backup.is_encrypted() { "encrypted, " } else { "" };
     format!(
         "{}  revisions {oldest} to {revision}, {sets}{kind}{quorum}{encrypted}{}",

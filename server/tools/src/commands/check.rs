@@ -64,8 +64,7 @@ fn keys_without_lease(disk: &Arc<dyn Disk>) -> engine::Result<Vec<(Bytes, i64)>>
     let names = disk.list().map_err(failed)?.into_iter().filter(|name| engine::is_store_file(name));
     let files = names.map(|name| disk.open(&name).map(|file| (name, file)));
     let shadow = files.collect::<std::io::Result<Vec<_>>>().and_then(ShadowDisk::new).map_err(failed)?;
-    let mut options = engine::Options::default();
-    (options.log.reserve_bytes, options.log.pool_files, options.log.prepare_after_bytes) = (0, 0, u64::MAX);
+    let options = crate::recover::offline_options(&engine::Options::default());
     raft::Archive::keys_without_lease(Arc::new(shadow), options)
         .map_err(|error| engine::Error::refused(format!("failed to read the leases: {error}")))
 }

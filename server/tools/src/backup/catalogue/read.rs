@@ -104,7 +104,7 @@ impl Catalogue {
         }
         let new = backup.files.iter().filter(|file| !findings.intact.contains(&*file.stored));
         let new: BTreeSet<_> = new.map(|file| file.name.clone()).collect();
-        let is_needed = |name: &str| new.contains(name) || Checkpoints::is_manifest(backup.sets(), name);
+        let is_needed = |name: &str| new.contains(name) || Checkpoints::is_manifest(&backup.sets, name);
         let failed = |error| self.unusable(backup, error);
         let corrupt = self.checkpoints(backup, is_needed)?.find_corrupt(&new).map_err(failed)?;
         let intact = backup.files.iter().filter(|file| !corrupt.contains_key(&file.name));
@@ -165,7 +165,7 @@ impl Catalogue {
     ) -> Result<Checkpoints> {
         let open = |file: &Stored| Ok((file.name.clone(), self.decrypted(backup, file, self.file(file)?)?));
         let files = backup.files.iter().filter(|file| wanted(&file.name)).map(open);
-        Ok(Checkpoints::new(backup.sets(), files.collect::<Result<_>>()?))
+        Ok(Checkpoints::new(&backup.sets, files.collect::<Result<_>>()?))
     }
 
     /// Opens a backup for reading all of it. Remote files are first downloaded to `scratch`.
@@ -177,7 +177,7 @@ impl Catalogue {
             Ok((file.name.clone(), self.decrypted(backup, file, fetched)?))
         };
         let files = backup.files.iter().map(fetch).collect::<Result<_>>()?;
-        Checkpoints::new(backup.sets(), files).open().map_err(|error| self.unusable(backup, error))
+        Checkpoints::new(&backup.sets, files).open().map_err(|error| self.unusable(backup, error))
     }
 
     /// Converts `error` to a `BackupError` that names the affected file by its stored name.
