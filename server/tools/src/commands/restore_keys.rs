@@ -79,11 +79,11 @@ pub(super) async fn run(
     let source = backups.map_or_else(|| Source::cluster(client), Source::backups);
     let plan = Plan::read(client, &source, selection, point, flags.options()).await;
     let mut plan = plan.map_err(|error| Failure::failed(&error))?;
-    if !flags.dry_run && !plan.objections().is_empty() {
-        return Err(Failure::failed(&format!("nothing was restored: {}", plan.objections().join("\n"))));
+    if !flags.dry_run && !plan.objections.is_empty() {
+        return Err(Failure::failed(&format!("nothing was restored: {}", plan.objections.join("\n"))));
     }
-    plan.warnings().iter().for_each(|warning| output::warn(warning));
-    plan.objections().iter().for_each(|it| output::warn(&format!("the restore would be rejected: {it}")));
+    plan.warnings.iter().for_each(|warning| output::warn(warning));
+    plan.objections.iter().for_each(|it| output::warn(&format!("the restore would be rejected: {it}")));
 
     let mut resources = BTreeMap::<_, Counts>::new();
     // A slow reader of stdout must not hold up the renewals of the leader lease.
@@ -97,7 +97,7 @@ pub(super) async fn run(
     } else {
         (ExpiredKeys::Skip, "skipped, its lease no longer exists (see --include-expired)")
     };
-    let revision = plan.revision();
+    let revision = plan.revision;
     // `--at` pins a relative time or a namespace's deletion. Any other restore would revert keys with it.
     let is_pinned = matches!(point, Point::At(_)) || has_namespace;
     let with_point = revision.filter(|_| is_pinned).map(|it| format!(" with --at {it}")).unwrap_or_default();

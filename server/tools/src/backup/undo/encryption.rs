@@ -17,6 +17,8 @@ use crate::scan::{Scan, prefix_range};
 
 /// Returns warnings and objections about the encryption keys of the restored values. `is_recent`: the values
 /// come from the cluster's own history, whereas a backup may predate any number of key rotations.
+///
+/// Reads each resource only until all of its encryption keys are found.
 pub(super) async fn check_keys(
     comparison: &mut Comparison,
     layout: &Layout,
@@ -24,29 +26,6 @@ pub(super) async fn check_keys(
     options: Options,
     is_recent: bool,
 ) -> Result<(Vec<String>, Vec<String>)> {
-    let (mut warnings, mut objections) = (Vec::new(), Vec::new());
-    for key in unused_keys(comparison, layout, now).await? {
-        if options.allows_unused_keys || key.is_resource_empty && is_recent {
-            warnings.push(key.message);
-        } else {
-            objections.push(format!(
-                "{}. Make sure that its encryption configuration can read them, and pass --allow-unused-encryption-keys",
-                key.message
-            ));
-        }
-    }
-    Ok((warnings, objections))
-}
-
-/// An encryption key of restored values that no live object of their resource is known to use.
-struct UnusedKey {
-    message: String,
-    /// Whether the resource has no live objects, which leaves no evidence either way.
-    is_resource_empty: bool,
-}
-
-/// Finds the unused encryption keys. Reads each resource only until all of its encryption keys are found.
-async fn unused_keys(comparison: &mut Comparison, layout: &Layout, now: &View<'_>) -> Result<Vec<UnusedKey>> {
     let mut needed = BTreeMap::<Bytes, BTreeSet<Option<String>>>::new();
     for step in
         comparison.writes.iter().filter(|it| it.is_kubernetes && (it.is_opaque || it.object.is_some()))
@@ -59,7 +38,7 @@ async fn unused_keys(comparison: &mut Comparison, layout: &Layout, now: &View<'_
         let change = step.is_opaque.then(|| comparison.values.load(step)).transpose()?;
         needed.entry(prefix).or_default().insert(change.and_then(|it| encryption_key(&it.after()?.value)));
     }
-    let mut unused = Vec::new();
+    let (mut warnings, mut objections) = (Vec::new(), Vec::new());
     for (prefix, mut keys) in needed {
         let (mut objects, mut is_empty, mut is_denied) =
             (Scan::new(now, &[prefix_range(&prefix)]), true, false);
@@ -92,8 +71,15 @@ async fn unused_keys(comparison: &mut Comparison, layout: &Layout, now: &View<'_
             let message = format!(
                 "{finding}; if kube-apiserver cannot read a restored value, every list of that resource fails"
             );
-            unused.push(UnusedKey { message, is_resource_empty: is_empty && !is_denied });
+            // A resource without live objects leaves no evidence either way.
+            if options.allows_unused_keys || is_empty && !is_denied && is_recent {
+                warnings.push(message);
+            } else {
+                objections.push(format!(
+                    "{message}. Make sure that its encryption configuration can read them, and pass --allow-unused-encryption-keys"
+                ));
+            }
         }
     }
-    Ok(unused)
+    Ok((warnings, objections))
 }

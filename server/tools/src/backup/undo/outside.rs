@@ -9,7 +9,7 @@ use super::view::View;
 use crate::backup::Result;
 use crate::diff::{Change, compare};
 use crate::kube::Object;
-use crate::scan::{Snapshot as _, key_range, prefix_range, successor};
+use crate::scan::{Snapshot as _, key_range, prefix_range};
 
 /// Resources that are not reported here: kube-apiserver recreates a Service's IPAddress, and a volume is
 /// reported with its claim.
@@ -23,16 +23,10 @@ pub(super) async fn deleted_outside(
     uids: &HashSet<String>,
 ) -> Result<Vec<String>> {
     let (layout, keys) = (&selection.layout, [then, now].map(|view| view.clone().keys_only()));
-    let (mut rest, mut ranges) = (prefix_range(layout.root.as_bytes()), Vec::new());
-    while let Some(pair) = keys[0].first(&rest).await? {
-        let Some(resource) = layout.resource(&pair.key) else {
-            rest.start = successor(&pair.key);
-            continue;
-        };
-        let range = prefix_range(&layout.key(resource, ""));
-        rest.start = range.end.clone().expect("the prefix ends with a slash");
-        if layout.namespace(&pair.key).is_none() && !REPORTED_ELSEWHERE.contains(&resource) {
-            ranges.push(range);
+    let mut ranges = Vec::new();
+    for (resource, first) in selection.resources(&keys[0]).await? {
+        if layout.namespace(&first).is_none() && !REPORTED_ELSEWHERE.contains(&resource.as_str()) {
+            ranges.push(prefix_range(&layout.key(&resource, "")));
         }
     }
     let (mut deleted, mut lines) = (Vec::new(), Vec::new());

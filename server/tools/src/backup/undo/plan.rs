@@ -53,14 +53,18 @@ pub struct ApplyError {
 #[derive(Debug)]
 pub struct Plan {
     cluster: Arc<Failover>,
-    revision: Option<i64>,
+    /// The revision that the values come from; `None` if deleted keys or namespaces each have their own.
+    pub(crate) revision: Option<i64>,
     /// Whether the values come from the cluster's own history.
     is_recent: bool,
     selection: Selection,
     options: Options,
     comparison: Comparison,
-    warnings: Vec<String>,
-    objections: Vec<String>,
+    /// One warning for each thing that the restore cannot bring back, and for its effect on
+    /// kube-controller-manager.
+    pub(crate) warnings: Vec<String>,
+    /// The reasons why [`Plan::apply`] would fail without writing anything, each with its remedy.
+    pub(crate) objections: Vec<String>,
 }
 
 impl Plan {
@@ -122,25 +126,6 @@ impl Plan {
             Plan { cluster, revision, is_recent, selection, options, comparison, warnings, objections };
         plan.check_controllers().await?;
         Ok(plan)
-    }
-
-    /// The revision that the values come from; `None` if deleted keys or namespaces each have their own.
-    #[must_use]
-    pub(crate) fn revision(&self) -> Option<i64> {
-        self.revision
-    }
-
-    /// One warning for each thing that the restore cannot bring back, and for its effect on
-    /// kube-controller-manager.
-    #[must_use]
-    pub(crate) fn warnings(&self) -> &[String] {
-        &self.warnings
-    }
-
-    /// The reasons why [`Plan::apply`] would fail without writing anything, each with its remedy.
-    #[must_use]
-    pub(crate) fn objections(&self) -> &[String] {
-        &self.objections
     }
 
     /// Reports what [`Plan::apply`] would write.

@@ -113,18 +113,26 @@ impl Selection {
     pub(super) async fn namespace_ranges(&self, name: &str, views: &[&View<'_>]) -> Result<Vec<KeyRange>> {
         let mut ranges = vec![key_range(&self.namespace_key(name))];
         for view in views {
-            let mut rest = prefix_range(self.layout.root.as_bytes());
-            while let Some(pair) = view.first(&rest).await? {
-                let Some(resource) = self.layout.resource(&pair.key) else {
-                    rest.start = successor(&pair.key);
-                    continue;
-                };
-                let below = |path: &str| prefix_range(&self.layout.key(resource, path));
-                ranges.push(below(&format!("{name}/")));
-                rest.start = below("").end.expect("the prefix ends with a slash");
+            for (resource, _) in self.resources(view).await? {
+                ranges.push(prefix_range(&self.layout.key(&resource, &format!("{name}/"))));
             }
         }
         Ok(merged(ranges))
+    }
+
+    /// Each resource that has objects in `view`, with the key of the first. Costs one read per resource.
+    pub(super) async fn resources(&self, view: &View<'_>) -> Result<Vec<(String, Bytes)>> {
+        let (mut rest, mut found) = (prefix_range(self.layout.root.as_bytes()), Vec::new());
+        while let Some(pair) = view.first(&rest).await? {
+            let Some(resource) = self.layout.resource(&pair.key) else {
+                rest.start = successor(&pair.key);
+                continue;
+            };
+            rest.start =
+                prefix_range(&self.layout.key(resource, "")).end.expect("the prefix ends with a slash");
+            found.push((resource.to_owned(), Bytes::copy_from_slice(&pair.key)));
+        }
+        Ok(found)
     }
 }
 
