@@ -225,7 +225,7 @@ impl Mirror {
         cutover: impl Future<Output = ()>,
         progress: &dyn Fn(Progress),
     ) -> Result<Mirrored> {
-        let Mirror { source, target, leases, metrics, confirmed, sent, lag } = self;
+        let Mirror { source, target, leases, metrics, confirmed, lag, .. } = self;
         let (start, source_revision) = (*confirmed.borrow(), source.revision().await.map_err(source_error)?);
         if start > source_revision {
             return Err(MirrorError::Ahead { target: start, source_revision });
@@ -235,8 +235,7 @@ impl Mirror {
         Box::pin(checks::reject_same_cluster(source, target, leases)).await?;
         Box::pin(history::verify(source, target, start)).await?;
         progress(Progress::Begun(start));
-        let mut writer =
-            Writer::new((source, target), follower, leases, metrics, (confirmed, sent), options.ops_max);
+        let mut writer = Writer::new(self, follower, options.ops_max);
         let both = || (source.fork(), target.fork());
         tokio::select! {
             Err(error) = Box::pin(writer.run()) => Err(error),

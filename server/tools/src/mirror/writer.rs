@@ -6,7 +6,6 @@
 //! When a request fails, its outcome is unknown. The target's revision settles it: what the target has beyond
 //! the last confirmed revision is compared with the source's changes, and the rest is sent again.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::time::Duration;
@@ -14,15 +13,12 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
 use raft::ImportedChange;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::guard::{guard, written};
-use super::leases::Leases;
-use super::metrics::Metrics;
 use super::pace::{Pace, WINDOW_MAX};
 use super::request::Request;
-use super::{MirrorError, Result, source_error, target_error};
+use super::{Mirror, MirrorError, Result, source_error, target_error};
 use crate::client::{ClientError, Failover, REQUEST_TIMEOUT, within};
 use crate::follow::{FollowError, Follower};
 use crate::protocol::pb::etcdserverpb::Compare;
@@ -41,12 +37,7 @@ pub(super) struct Writer<'a> {
     source: Failover,
     target: Failover,
     follower: Follower,
-    leases: &'a Leases,
-    metrics: &'a Metrics,
-    /// The newest revision that the target is known to have.
-    confirmed: &'a watch::Sender<i64>,
-    /// The newest revision that was sent.
-    sent: &'a Cell<i64>,
+    mirror: &'a Mirror,
     /// A transaction comparison that holds while the target is at the confirmed revision. `None` unless that
     /// revision ends with a put.
     witness: Option<Compare>,
@@ -65,22 +56,12 @@ enum Failure {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(
-        (source, target): (&Failover, &Failover),
-        follower: Follower,
-        leases: &'a Leases,
-        metrics: &'a Metrics,
-        (confirmed, sent): (&'a watch::Sender<i64>, &'a Cell<i64>),
-        ops_max: usize,
-    ) -> Writer<'a> {
+    pub(super) fn new(mirror: &'a Mirror, follower: Follower, ops_max: usize) -> Writer<'a> {
         Writer {
-            source: source.fork(),
-            target: target.fork(),
+            source: mirror.source.fork(),
+            target: mirror.target.fork(),
             follower,
-            leases,
-            metrics,
-            confirmed,
-            sent,
+            mirror,
             witness: None,
             queue: VecDeque::new(),
             queue_bytes: 0,
@@ -109,7 +90,7 @@ impl<'a> Writer<'a> {
                 failure = self.send_alone(false).await?;
             }
             let Some(failure) = failure else { continue };
-            self.metrics.resends.inc();
+            self.mirror.metrics.resends.inc();
             match failure {
                 // It overtook its predecessor.
                 Failure::Guard if self.revision() >= revision => {}
@@ -118,7 +99,7 @@ impl<'a> Writer<'a> {
                 Failure::Request(error) => {
                     self.pace.failed();
                     if error.has_message("requested lease not found") {
-                        self.leases.forget(leases_of(&self.queue[0]));
+                        self.mirror.leases.forget(leases_of(&self.queue[0]));
                     } else {
                         self.target.recover(error).await.map_err(target_error)?;
                     }
@@ -195,7 +176,7 @@ impl<'a> Writer<'a> {
         }
         let request = request.ok_or(too_many)?;
         if let Request::Revoke(id) = request {
-            self.leases.forget([id]);
+            self.mirror.leases.forget([id]);
         }
         let client = self.target.client().await.map_err(target_error)?;
         let outcome = within(6 * REQUEST_TIMEOUT, request.send(client)).await;
@@ -278,9 +259,9 @@ impl<'a> Writer<'a> {
             for changes in self.queue.range(index..).rev() {
                 needed.extend(leases_of(changes).map(|id| (id, changes[0].revision.main)));
             }
-            self.leases.grant_needed(&needed, &self.source, &self.target).await?;
+            self.mirror.leases.grant_needed(&needed, &self.source, &self.target).await?;
         }
-        self.sent.set(self.sent.get().max(self.queue[index][0].revision.main));
+        self.mirror.sent.set(self.mirror.sent.get().max(self.queue[index][0].revision.main));
         Ok(())
     }
 
@@ -288,7 +269,7 @@ impl<'a> Writer<'a> {
     /// if the target lacks one of them.
     fn try_reserve_leases(&self, index: usize) -> bool {
         let changes = &self.queue[index];
-        self.leases.reserve(leases_of(changes), changes[0].revision.main)
+        self.mirror.leases.reserve(leases_of(changes), changes[0].revision.main)
     }
 
     fn enqueue(&mut self, changes: &[ImportedChange]) {
@@ -300,11 +281,11 @@ impl<'a> Writer<'a> {
         let changes = self.queue.pop_front().expect("only queued revisions are confirmed");
         self.queue_bytes -= size(&changes);
         self.witness = changes.last().filter(|change| !change.deleted).map(written);
-        self.confirmed.send_replace(changes[0].revision.main);
+        self.mirror.confirmed.send_replace(changes[0].revision.main);
     }
 
     fn revision(&self) -> i64 {
-        *self.confirmed.borrow()
+        *self.mirror.confirmed.borrow()
     }
 }
 
