@@ -4,11 +4,13 @@ use std::ffi::OsString;
 
 use clap::{Parser, Subcommand};
 use serde_json::json;
+use tonic::{Response, Status};
 
-use super::Failure;
 use super::flags::{StoreFlags, parse};
 use super::table::table;
-use crate::client::{Client, ClientError};
+use super::{Failure, block_on, endpoints};
+use crate::client::rpc::keelsonpb::groups_client::GroupsClient;
+use crate::client::{Client, ClientError, Connection};
 use crate::protocol::pb::keelsonpb::{
     GroupAddRequest, GroupLeadRequest, GroupListRequest, GroupRetireRequest, GroupStatus,
 };
@@ -61,7 +63,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             &"group 0 is the home group; move its leader with `etcdctl move-leader`",
         ));
     }
-    let groups = super::block_on(ask(&flags))??;
+    let groups = ask(&flags)?;
     if let Some(Change::Retire { group }) = flags.change
         && groups.iter().any(|status| status.group == group)
     {
@@ -85,31 +87,45 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     ))
 }
 
-async fn ask(flags: &Flags) -> Result<Vec<GroupStatus>, Failure> {
-    let options = flags.store.store();
-    let (client, response) = if let Some(change) = &flags.change {
-        let client = Client::connect(&options).await?;
-        let response = apply(&client, change).await;
-        (client, response)
-    } else {
-        let list = async |client: &Client| client.groups().group_list(GroupListRequest {}).await;
-        let (client, response) = super::endpoints::read(&options, list).await?;
-        (client, response.map(|listed| listed.into_inner().groups))
-    };
-    Ok(response.map_err(|status| ClientError::from(client.explain(status)))?)
-}
-
-async fn apply(client: &Client, change: &Change) -> Result<Vec<GroupStatus>, tonic::Status> {
-    let mut groups = client.groups();
+fn ask(Flags { change, store, .. }: &Flags) -> Result<Vec<GroupStatus>, Failure> {
     Ok(match *change {
-        Change::Add => groups.group_add(GroupAddRequest {}).await?.into_inner().groups,
-        Change::Lead { group, to } => {
-            groups.group_lead(GroupLeadRequest { group, member: to }).await?.into_inner().groups
+        None => read(store, async |it| it.group_list(GroupListRequest {}).await)?.groups,
+        Some(Change::Add) => call(store, async |it| it.group_add(GroupAddRequest {}).await)?.groups,
+        Some(Change::Lead { group, to }) => {
+            call(store, async |it| it.group_lead(GroupLeadRequest { group, member: to }).await)?.groups
         }
-        Change::Retire { group } => {
-            groups.group_retire(GroupRetireRequest { group }).await?.into_inner().groups
+        Some(Change::Retire { group }) => {
+            call(store, async |it| it.group_retire(GroupRetireRequest { group }).await)?.groups
         }
     })
+}
+
+/// Sends a request of the Groups service that changes nothing, to one endpoint after another.
+pub(super) fn read<T>(
+    flags: &StoreFlags,
+    mut request: impl AsyncFnMut(&mut GroupsClient<Connection>) -> Result<Response<T>, Status>,
+) -> Result<T, Failure> {
+    let request = async |client: &Client| request(&mut client.groups()).await;
+    let (client, response) = block_on(endpoints::read(&flags.store(), request))??;
+    received(&client, response)
+}
+
+/// Connects and sends one change.
+pub(super) fn call<T>(
+    flags: &StoreFlags,
+    request: impl AsyncFnOnce(&mut GroupsClient<Connection>) -> Result<Response<T>, Status>,
+) -> Result<T, Failure> {
+    block_on(async {
+        let client = Client::connect(&flags.store()).await?;
+        received(&client, request(&mut client.groups()).await)
+    })?
+}
+
+pub(super) fn received<T>(client: &Client, response: Result<Response<T>, Status>) -> Result<T, Failure> {
+    match response {
+        Ok(response) => Ok(response.into_inner()),
+        Err(status) => Err(ClientError::from(client.explain(status)).into()),
+    }
 }
 
 /// The IDs of the voters, in hexadecimal.

@@ -9,9 +9,7 @@ use super::Failure;
 use super::bump::ClusterBumpFlags;
 use super::flags::parse_own;
 use super::progress::{Progress, Unit};
-use crate::config::Invocation;
 use crate::import::{ImportError, ImportOptions, Imported};
-use crate::settings::Settings;
 
 /// The help text after the flags.
 const HOW: &str = "\
@@ -49,11 +47,7 @@ struct Flags {
 
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let (Flags { from, skip_hash_check, bump }, others) = parse_own(words)?;
-    let config = match super::target::load(&others)? {
-        Invocation::Serve(config) => config,
-        Invocation::Version(text) | Invocation::Help(text) => return Ok(text),
-    };
-    let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
+    let (config, settings) = super::target::member(super::target::load(&others)?)?;
     // A stopped member's directory has all that its clients saw.
     let bump = if from.is_dir() && !bump.is_given() { raft::Bump::By(0) } else { bump.bump(&settings)? };
     if from.is_dir() && crate::backup::holds_backups(&from) {

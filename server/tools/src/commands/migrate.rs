@@ -9,7 +9,7 @@ use super::Failure;
 use super::flags::{AccessFlags, parse_own};
 use super::progress::{Progress, Unit, log_to_stderr};
 use super::waiting::{asked, interrupted};
-use crate::config::{self, Invocation};
+use crate::config;
 use crate::logging::Level;
 use crate::migrate::{self, Cutover, Migrated};
 use crate::settings::Settings;
@@ -59,11 +59,7 @@ struct Flags {
 
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let (flags, others) = parse_own::<Flags>(words)?;
-    let config = match config::load(others.into_iter(), std::env::vars_os())? {
-        Invocation::Serve(config) => config,
-        Invocation::Version(text) | Invocation::Help(text) => return Ok(text),
-    };
-    let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
+    let (_, settings) = super::target::member(config::load(others.into_iter(), std::env::vars_os())?)?;
     let source = flags.access.store(&flags.from);
     let mut progress = Progress::new();
     let _log = log_to_stderr(Level::Warn)?;

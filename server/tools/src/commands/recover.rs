@@ -11,9 +11,8 @@ use super::flags::parse_own;
 use super::output::warn;
 use super::progress::{Progress, Unit};
 use super::{Failure, block_on};
-use crate::config::{self, Invocation};
+use crate::config;
 use crate::recover::{Report, Undone};
-use crate::settings::Settings;
 
 const HOW: &str = "\
 Stop all members first, and recover only one. Writes that only the lost members had are gone. Afterwards, start this member with
@@ -68,11 +67,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     // The server rejects a setting that is both a flag and a variable.
     let variables = std::env::vars_os()
         .filter(|(name, _)| data_dir.is_empty() || name != "ETCD_DATA_DIR" && name != "KEELSON_DATA_DIR");
-    let config = match config::load(others.into_iter(), variables)? {
-        Invocation::Serve(config) => config,
-        Invocation::Version(text) | Invocation::Help(text) => return Ok(text),
-    };
-    let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
+    let (config, settings) = super::target::member(config::load(others.into_iter(), variables)?)?;
     let (survivor, other_sets) = data_dir.split_first().unwrap_or((&config.data_dir, &[]));
     if undo {
         let undone = block_on(crate::recover::undo(survivor, &settings, force))?;

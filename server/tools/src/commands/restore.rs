@@ -17,8 +17,6 @@ use super::selection::SelectionFlags;
 use crate::backup::undo::Selection;
 use crate::backup::{self, At, Catalogue, Restored};
 use crate::client::Client;
-use crate::config::Invocation;
-use crate::settings::Settings;
 
 /// The help text after the flags.
 const HOW: &str = "\
@@ -91,11 +89,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             "without --namespace, --prefix or --exact-key, this writes a data directory, and nothing to --endpoints",
         );
     }
-    let config = match super::target::load(&others)? {
-        Invocation::Serve(config) => config,
-        Invocation::Version(text) | Invocation::Help(text) => return Ok(text),
-    };
-    let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
+    let (_, settings) = super::target::member(super::target::load(&others)?)?;
     let bump = flags.bump.bump(&settings)?;
     let mut progress = Progress::new();
     let mut told = |changes: u64| progress.tell("writing changes", changes, Unit::Count(0));

@@ -1,8 +1,10 @@
-//! Reads the server flags of a command that writes a new data directory.
+//! Reads the server flags of a command that writes a data directory.
 
 use std::ffi::OsString;
 
-use crate::config::{self, ConfigError, Invocation, Notice};
+use super::Failure;
+use crate::config::{self, Config, ConfigError, Invocation, Notice};
+use crate::settings::Settings;
 
 /// Reads the flags as the member will, which is started with the same ones. So a configuration file overrides
 /// them all, which causes a warning.
@@ -23,4 +25,14 @@ pub(super) fn load(words: &[OsString]) -> Result<Invocation, ConfigError> {
         ));
     }
     Ok(invocation)
+}
+
+/// The member's configuration and settings. Requested help, or the version, ends the command with code 0.
+pub(super) fn member(invocation: Invocation) -> Result<(Box<Config>, Settings), Failure> {
+    let config = match invocation {
+        Invocation::Serve(config) => config,
+        Invocation::Version(text) | Invocation::Help(text) => return Err(Failure { text, code: 0 }),
+    };
+    let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
+    Ok((config, settings))
 }

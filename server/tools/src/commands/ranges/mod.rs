@@ -12,12 +12,12 @@ mod report;
 use std::ffi::OsString;
 
 use clap::{Parser, Subcommand};
-use tonic::{Code, Response, Status};
+use tonic::Code;
 
 use super::flags::{StoreFlags, parse};
-use super::{Failure, block_on, endpoints, output};
-use crate::client::rpc::keelsonpb::groups_client::GroupsClient;
-use crate::client::{Client, ClientError, Connection};
+use super::groups::{call, read};
+use super::{Failure, block_on, output};
+use crate::client::ClientError;
 use crate::protocol::pb::keelsonpb::{
     RangeListRequest, RangeMergeRequest, RangePlanRequest, RangeSplitRequest, RangeStatsRequest,
 };
@@ -91,7 +91,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let Some(action) = &flags.action else { return list(&flags) };
     let changed = match action {
         Action::Plan => {
-            let plan = read(&flags, async |groups| groups.range_plan(RangePlanRequest {}).await)?;
+            let plan = read(&flags.store, async |groups| groups.range_plan(RangePlanRequest {}).await)?;
             return Ok(report::plan(&plan, flags.json));
         }
         Action::Policy { action } => {
@@ -99,10 +99,10 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         }
         Action::Pause => return policy::set_paused(&flags, true),
         Action::Resume => return policy::set_paused(&flags, false),
-        Action::Split { at } => call(&flags, async |groups| {
+        Action::Split { at } => call(&flags.store, async |groups| {
             groups.range_split(RangeSplitRequest { key: at.clone().into() }).await
         }),
-        Action::Merge { at } => call(&flags, async |groups| {
+        Action::Merge { at } => call(&flags.store, async |groups| {
             groups.range_merge(RangeMergeRequest { key: at.clone().into() }).await
         }),
         Action::Move { range, to, wait } => {
@@ -114,7 +114,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 }
 
 fn list(flags: &Flags) -> Result<String, Failure> {
-    read(flags, async |groups| match groups.range_stats(RangeStatsRequest {}).await {
+    read(&flags.store, async |groups| match groups.range_stats(RangeStatsRequest {}).await {
         // The owners are known even while a replica set is unavailable.
         Err(status) if status.code() == Code::Unavailable => {
             let listed = groups.range_list(RangeListRequest {}).await?;
@@ -126,32 +126,4 @@ fn list(flags: &Flags) -> Result<String, Failure> {
         }
         stats => Ok(stats?.map(|stats| report::stats(&stats, flags.json))),
     })
-}
-
-/// Sends a request that changes nothing, to one endpoint after another.
-fn read<T>(
-    flags: &Flags,
-    mut request: impl AsyncFnMut(&mut GroupsClient<Connection>) -> Result<Response<T>, Status>,
-) -> Result<T, Failure> {
-    let request = async |client: &Client| request(&mut client.groups()).await;
-    let (client, response) = block_on(endpoints::read(&flags.store.store(), request))??;
-    received(&client, response)
-}
-
-/// Connects and sends one change.
-fn call<T>(
-    flags: &Flags,
-    request: impl AsyncFnOnce(&mut GroupsClient<Connection>) -> Result<Response<T>, Status>,
-) -> Result<T, Failure> {
-    block_on(async {
-        let client = Client::connect(&flags.store.store()).await?;
-        received(&client, request(&mut client.groups()).await)
-    })?
-}
-
-fn received<T>(client: &Client, response: Result<Response<T>, Status>) -> Result<T, Failure> {
-    match response {
-        Ok(response) => Ok(response.into_inner()),
-        Err(status) => Err(ClientError::from(client.explain(status)).into()),
-    }
 }

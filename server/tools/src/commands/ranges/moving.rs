@@ -1,8 +1,8 @@
 //! `keelson ranges move`: moves a key range to another raft group. A move within a replica set is complete
 //! when the request returns. A move to another set continues in the background.
 
-use super::received;
 use crate::client::{Client, ClientOptions};
+use crate::commands::groups::received;
 use crate::commands::sets::follow;
 use crate::commands::{Failure, output};
 use crate::protocol::pb::keelsonpb::{

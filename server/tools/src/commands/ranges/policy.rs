@@ -7,9 +7,10 @@ use raft::ranges::RangePolicy;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::{Flags, call, file};
+use super::{Flags, file};
 use crate::commands::Failure;
 use crate::commands::document::{self, Seconds, Size, from_json, text, to_json};
+use crate::commands::groups::{call, read};
 use crate::protocol::pb::keelsonpb::{RangePolicyGetRequest, RangePolicySetRequest};
 
 #[derive(Debug, Subcommand)]
@@ -67,7 +68,7 @@ pub(super) fn run(flags: &Flags, action: &Action) -> Result<String, Failure> {
     match action {
         Action::Show => {
             let response =
-                super::read(flags, async |groups| groups.range_policy_get(RangePolicyGetRequest {}).await)?;
+                read(&flags.store, async |groups| groups.range_policy_get(RangePolicyGetRequest {}).await)?;
             let policy: RangePolicy = from_json(&response.policy)?;
             Ok(if flags.json { format!("{}\n", to_json(&policy)) } else { text::yaml(&policy) })
         }
@@ -91,7 +92,7 @@ pub(super) fn set_paused(flags: &Flags, is_paused: bool) -> Result<String, Failu
 
 fn set(flags: &Flags, fields: &Value, partial: bool, dry_run: bool) -> Result<String, Failure> {
     let request = RangePolicySetRequest { policy: fields.to_string(), partial, dry_run };
-    let response = call(flags, async |groups| groups.range_policy_set(request).await)?;
+    let response = call(&flags.store, async |groups| groups.range_policy_set(request).await)?;
     let changes =
         text::changes::<RangePolicy>(&from_json(&response.previous_policy)?, &from_json(&response.policy)?);
     if flags.json {

@@ -12,9 +12,7 @@ use super::bump::ClusterBumpFlags;
 use super::flags::parse_own;
 use super::progress::{Progress, Unit};
 use super::{Failure, output};
-use crate::config::Invocation;
 use crate::salvage::SalvageOptions;
-use crate::settings::Settings;
 
 /// The exit code if the new directory was written, but lacks data.
 const INCOMPLETE: u8 = 3;
@@ -58,13 +56,7 @@ struct Flags {
 /// Runs the subcommand, and prints its report.
 pub(super) fn run(words: &[OsString]) -> Result<ExitCode, Failure> {
     let (Flags { from, diverged, json, allow_no_auth, bump }, others) = parse_own(words)?;
-    let config = match super::target::load(&others)? {
-        Invocation::Serve(config) => config,
-        Invocation::Version(text) | Invocation::Help(text) => {
-            return Ok(output::finish(&text, ExitCode::SUCCESS));
-        }
-    };
-    let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
+    let (_, settings) = super::target::member(super::target::load(&others)?)?;
     let options = SalvageOptions { diverged, bump: bump.bump(&settings)?, allows_no_auth: allow_no_auth };
     let mut progress = Progress::new();
     let mut written = |keys| progress.tell("writing keys", keys, Unit::Count(0));
