@@ -16,7 +16,7 @@ use crate::diff;
 use crate::follow::{FollowError, Follower};
 use crate::protocol::pb::etcdserverpb::{CompactionRequest, HashKvResponse, RangeRequest};
 use crate::protocol::pb::mvccpb::KeyValue;
-use crate::scan::{Snapshot, on_wire, prefix_range};
+use crate::scan::{Live, Snapshot, prefix_range};
 
 /// How often the target is compacted to the source's compaction revision.
 const COMPACT_EVERY: Duration = Duration::from_secs(60);
@@ -152,10 +152,9 @@ impl Snapshot for Keys<'_> {
     type Error = MirrorError;
 
     async fn page(&self, range: &KeyRange, limit: usize) -> Result<Vec<KeyValue>> {
-        let (&Keys(cluster, revision, failed), (key, range_end)) = (self, on_wire(range));
-        let request = RangeRequest { key, range_end, revision, limit: limit as i64, ..Default::default() };
-        match cluster.range(request).await {
-            Ok(response) => Ok(response.kvs),
+        let &Keys(cluster, revision, failed) = self;
+        match (Live { cluster, revision, keys_only: false }).page(range, limit).await {
+            Ok(page) => Ok(page),
             Err(error) if error.is_compacted() => Err(FollowError::Compacted(revision).into()),
             Err(error) => Err(failed(error)),
         }
