@@ -23,20 +23,7 @@ set -euo pipefail
 . "$(dirname "$0")/lib.sh"
 cd "$ROOT"
 MEMBERS=3 DIR='' PORT=23790 BIN='' START='' APART='' STATUS='' SCHEME=http FLAGS=()
-while [ $# -gt 0 ]; do
-  case $1 in
-  --members) MEMBERS=$2; shift 2 ;;
-  --dir) DIR=$2; shift 2 ;;
-  --port) PORT=$2; shift 2 ;;
-  --bin) BIN=$2; shift 2 ;;
-  --start) START=$2; shift 2 ;;
-  --tls) SCHEME=https; shift ;;
-  --status) STATUS=1; shift ;;
-  --apart) APART=1; shift ;;
-  --) shift; FLAGS=("$@"); break ;;
-  *) usage ;;
-  esac
-done
+parse_options '--members=MEMBERS --dir=DIR --port=PORT --bin=BIN --start=START --tls:SCHEME=https --status:STATUS=1 --apart:APART=1 --+FLAGS' "$@"
 if [ -z "$BIN" ]; then
   target=${CARGO_TARGET_DIR:-target}
   BIN=$target/release/keelson

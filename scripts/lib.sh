@@ -29,18 +29,23 @@ need_number() { [[ $2 =~ ^[1-9][0-9]{0,5}$ ]] || reject "$1 must be a number fro
 #   --keys=#KEYS          the same, checked by need_number
 #   --clear:SCHEME=http   the option has no value, and makes this assignment
 #   --+FLAGS              the arguments after -- are appended to the array FLAGS
+#   go|java@CLIENTS       an argument that matches the pattern is appended to the array CLIENTS
 parse_options() {
   local -a rules
-  local rule
+  local rule pattern
   read -ra rules <<<"$1"
   shift
   while [ $# -gt 0 ]; do
-    for rule in "${rules[@]}" ''; do [[ ${rule%%[=:+]*} != "$1" ]] || break; done
-    case ${rule#"$1"} in
+    for rule in "${rules[@]}" ''; do
+      pattern=${rule%%[=:+@]*}
+      [[ $1 != @($pattern) ]] || break
+    done
+    case ${rule#"$pattern"} in
     =#*) need_number "$1" "${2:-}"; printf -v "${rule#*=#}" %s "$2"; shift 2 ;;
     =*) [ $# -gt 1 ] || usage; printf -v "${rule#*=}" %s "$2"; shift 2 ;;
     :*) declare -g "${rule#*:}"; shift ;;
     +*) local -n remaining=${rule#*+}; remaining+=("${@:2}"); break ;;
+    @*) local -n matching=${rule#*@}; matching+=("$1"); shift ;;
     *) usage ;;
     esac
   done

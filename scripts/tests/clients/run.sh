@@ -7,14 +7,7 @@ set -euo pipefail
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 SERVER=target/release/keelson PORT=24700 CLIENTS=()
-while [ $# -gt 0 ]; do
-  case $1 in
-  --bin) SERVER=$2; shift 2 ;;
-  --port) PORT=$2; shift 2 ;;
-  go | python | java | rust | etcdctl | patroni) CLIENTS+=("$1"); shift ;;
-  *) usage ;;
-  esac
-done
+parse_options '--bin=SERVER --port=PORT go|python|java|rust|etcdctl|patroni@CLIENTS' "$@"
 [ ${#CLIENTS[@]} -gt 0 ] || CLIENTS=(etcdctl go python java rust patroni)
 DIR=$(mktemp -d -t keelson-clients.XXXXXX)
 SCHEME=https CLUSTER_OPTIONS=(--tls) FLAGS=(--bcrypt-cost 4)

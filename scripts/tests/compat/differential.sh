@@ -11,15 +11,8 @@ set -euo pipefail
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 TEST=keelson_answers_as_etcd_does SEEDS='' STEPS='' JOBS=8
-while [ $# -gt 0 ]; do
-  case $1 in
-  --record) TEST=etcd_is_recorded; : "${SEEDS:=1..11}" "${STEPS:=500}"; shift ;;
-  --seeds) SEEDS=$2; shift 2 ;;
-  --steps) STEPS=$2; shift 2 ;;
-  --jobs) JOBS=$2; shift 2 ;;
-  *) usage ;;
-  esac
-done
+parse_options '--record:TEST=etcd_is_recorded --seeds=SEEDS --steps=STEPS --jobs=JOBS' "$@"
+[ "$TEST" != etcd_is_recorded ] || : "${SEEDS:=1..11}" "${STEPS:=500}"
 : "${SEEDS:=1..101}" "${STEPS:=2000}"
 need "scripts/peers/etcd.sh builds it" "$PEERS/bin/etcd"
 export STEPS TEST ETCD="$PEERS/bin/etcd"

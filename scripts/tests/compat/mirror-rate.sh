@@ -12,16 +12,8 @@ set -euo pipefail
 . "$(dirname "$(realpath "$0")")/../../lib.sh"
 : "${SERVER:=$ROOT/target/release/keelson}" "${LOAD:=$ROOT/target/release/keelson-load}" "${PORT:=$(random_port)}"
 puts=30000 round_trip_ms=20 groups=1 keys=10000
-while [ $# -gt 0 ]; do
-  [[ ${2:-} =~ ^[0-9]+$ ]] || usage
-  case $1 in
-  --puts) puts=$2 ;;
-  --round-trip-ms) round_trip_ms=$2 ;;
-  --groups) groups=$2 ;;
-  *) usage ;;
-  esac
-  shift 2
-done
+parse_options '--puts=puts --round-trip-ms=round_trip_ms --groups=groups' "$@"
+for number in "$puts" "$round_trip_ms" "$groups"; do [[ $number =~ ^[0-9]+$ ]] || usage; done
 work=$(mktemp -d) pids=() target=''
 trap 'stop_processes TERM "${pids[@]}" "$target"; rm -rf "$work"' EXIT
 MEMBER_LOG=$work/log

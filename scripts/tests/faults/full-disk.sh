@@ -12,20 +12,13 @@ set -euo pipefail
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 : "${BIN:=target/release}"
-rounds=3 bytes=400M
-while [ $# -gt 0 ]; do
-  case $1 in
-  --rounds) rounds=$2; shift 2 ;;
-  --bytes) bytes=$2; shift 2 ;;
-  --) shift; break ;;
-  *) usage ;;
-  esac
-done
+rounds=3 bytes=400M FLAGS=()
+parse_options '--rounds=rounds --bytes=bytes --+FLAGS' "$@"
 port=$(random_port)
 url=http://127.0.0.1:$port mount=$(mktemp -d)
 mount -t tmpfs -o "size=$bytes" keelson-full "$mount"
 trap 'stop_processes TERM "${MEMBER_PID:-}"; umount "$mount"; rmdir "$mount"; rm -f "$mount.json"' EXIT
-start_member "$port" "$BIN/keelson" --data-dir "$mount/data" --quota-backend-bytes=-1 --log-level error "$@"
+start_member "$port" "$BIN/keelson" --data-dir "$mount/data" --quota-backend-bytes=-1 --log-level error "${FLAGS[@]}"
 ctl() { etcdctl_at "$port" "$@"; }
 keys() { ctl get /load/ --prefix --count-only -w fields | awk '/"Count"/ { print $3 }'; }
 lease=$(ctl lease grant 3600 | awk '{ print $2 }')

@@ -14,20 +14,10 @@ set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
-from=$(date +%s) most=300 jobs=$(nproc)
-while [ $# -gt 0 ]; do
-  case $1 in
-  --from) from=$2; shift 2 ;;
-  --most) most=$2; shift 2 ;;
-  --jobs) jobs=$2; shift 2 ;;
-  -*) usage ;;
-  *) break ;;
-  esac
-done
+from=$(date +%s) most=300 jobs=$(nproc) names=()
+parse_options '--from=from --most=most --jobs=jobs [!-]*@names' "$@"
 patches=$PWD/simtest/planted
-if [ $# = 0 ]; then
-  for patch in "$patches"/*.patch; do set -- "$@" "$(basename "$patch" .patch)"; done
-fi
+[ ${#names[@]} -gt 0 ] || mapfile -t names < <(basename -s .patch "$patches"/*.patch)
 
 [ -n "${PLANTED_SIMTEST:-}" ] || PLANTED_SIMTEST=$(scripts/tests/faults/build-planted.sh)
 need "unset PLANTED_SIMTEST to build it" "$PLANTED_SIMTEST"
@@ -52,7 +42,7 @@ failing_recovery() {
 
 declare -A controls=()
 missed=0
-for name in "$@"; do
+for name in "${names[@]}"; do
   # A patch that needs a cluster says of how many.
   members=$(sed -n 's/^members: //p' "$patches/$name.patch") groups=$(sed -n 's/^groups: //p' "$patches/$name.patch")
   noisy=$(sed -n 's/^noisy: //p' "$patches/$name.patch") sets=$(sed -n 's/^sets: //p' "$patches/$name.patch")

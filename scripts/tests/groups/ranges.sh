@@ -17,19 +17,9 @@ set -euo pipefail
 . "$(dirname "$0")/common.sh"
 cd "$ROOT"
 PORT=${PORT:-25390}
-MEGABYTES=200 RATE=600 QUIET=300 TIMEOUT=300 PHASES='' FLAGS=(--raft-groups 3)
-while [ $# -gt 0 ]; do
-  case $1 in
-  --megabytes) need_number "$1" "${2:-}"; MEGABYTES=$2; shift 2 ;;
-  --rate) need_number "$1" "${2:-}"; RATE=$2; shift 2 ;;
-  --quiet-seconds) need_number "$1" "${2:-}"; QUIET=$2; shift 2 ;;
-  --timeout) need_number "$1" "${2:-}"; TIMEOUT=$2; shift 2 ;;
-  split | merge | balance) PHASES+=" $1"; shift ;;
-  --) FLAGS+=("${@:2}"); break ;;
-  *) usage ;;
-  esac
-done
-: "${PHASES:=split merge balance}"
+MEGABYTES=200 RATE=600 QUIET=300 TIMEOUT=300 NAMED=() FLAGS=(--raft-groups 3)
+parse_options '--megabytes=#MEGABYTES --rate=#RATE --quiet-seconds=#QUIET --timeout=#TIMEOUT split|merge|balance@NAMED --+FLAGS' "$@"
+PHASES=${NAMED[*]:-split merge balance}
 THRESHOLD=$((8 << 20))
 COMMON='"split_bytes": '$THRESHOLD', "merge_bytes": 2097152, "merge_after_seconds": 10, "rest_seconds": 30'
 prepare_run

@@ -16,13 +16,8 @@ cd "$ROOT"
 export APIPORT=${APIPORT:-25670} APISERVER_ONLY=1
 PORT=${PORT:-25590} SCHEME=https SET=1 OBJECTS=30 WRITERS=()
 CLUSTER_OPTIONS=(--members 6 --tls) FLAGS=(--replication-factor 3 --raft-boundaries /registry/s)
-while [ $# -gt 0 ]; do
-  case $1 in
-  --set) [[ ${2:-} == [01] ]] || reject "--set must be 0 or 1"; SET=$2; shift 2 ;;
-  --objects) need_number "$1" "${2:-}"; OBJECTS=$2; shift 2 ;;
-  *) usage ;;
-  esac
-done
+parse_options '--set=SET --objects=#OBJECTS' "$@"
+[[ $SET == [01] ]] || reject "--set must be 0 or 1"
 need "scripts/peers/etcd.sh builds it" "$PEERS/bin/etcdctl"
 . scripts/tests/kube/common.sh
 export APISERVER_EXTRA="--etcd-cafile=$DIR/tls/ca.crt --etcd-certfile=$DIR/tls/root.crt --etcd-keyfile=$DIR/tls/root.key"

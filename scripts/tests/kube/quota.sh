@@ -17,15 +17,8 @@ cd "$ROOT"
 export APIPORT=${APIPORT:-26843}
 PORT=${PORT:-24690}
 QUOTA_MIB=64 CONTROL='' FLAGS=()
-while [ $# -gt 0 ]; do
-  case $1 in
-  --quota-mib) QUOTA_MIB=${2:-}; shift 2 || usage ;;
-  --nospace-alarm-stays) CONTROL=1; FLAGS+=("$1"); shift ;;
-  --) FLAGS+=("${@:2}"); break ;;
-  *) usage ;;
-  esac
-done
-[[ $QUOTA_MIB =~ ^[1-9][0-9]{0,5}$ ]] || reject "--quota-mib must be a number from 1 to 999999"
+parse_options '--quota-mib=#QUOTA_MIB --nospace-alarm-stays:CONTROL=1 --+FLAGS' "$@"
+[ -z "$CONTROL" ] || FLAGS+=(--nospace-alarm-stays)
 QUOTA=$((QUOTA_MIB << 20))
 need "scripts/peers/etcd.sh builds it" "$PEERS/bin/etcdctl"
 . scripts/tests/kube/common.sh

@@ -16,21 +16,10 @@ set -euo pipefail
 cd "$ROOT"
 export PORT=${PORT:-24010} APIPORT=${APIPORT:-24020} NODES=20 KILLS=10 PREEMPTIBLE=200 IDLE=120
 SELECTED=()
-while [ $# -gt 0 ]; do
-  case $1 in
-  --nodes | --kills | --preemptible | --idle)
-    [[ ${2:-} =~ ^(0|[1-9][0-9]*)$ ]] || reject "$1 needs a number"
-    option=${1#--}
-    declare "${option^^}=$2"
-    shift
-    ;;
-  -*) usage ;;
-  *)
-    [[ $1 != */* && -f scripts/tests/operator/scenarios/$1.sh ]] || reject "unknown scenario $1; see --help"
-    SELECTED+=("$1")
-    ;;
-  esac
-  shift
+parse_options '--nodes=NODES --kills=KILLS --preemptible=PREEMPTIBLE --idle=IDLE [!-]*@SELECTED' "$@"
+for name in NODES KILLS PREEMPTIBLE IDLE; do [[ ${!name} =~ ^(0|[1-9][0-9]*)$ ]] || reject "--${name,,} needs a number"; done
+for name in "${SELECTED[@]}"; do
+  [[ $name != */* && -f scripts/tests/operator/scenarios/$name.sh ]] || reject "unknown scenario $name; see --help"
 done
 OPERATOR=$(realpath -m "${OPERATOR:-${CARGO_TARGET_DIR:-target}/debug/keelson-operator}")
 need "cargo build -p operator" "$OPERATOR"
