@@ -43,28 +43,19 @@ for n in $(seq "$MEMBERS"); do
   endpoints+="${endpoints:+,}$(client "$n")"
 done
 start() {
-  local within=() tls=() status=()
-  if [ "$SCHEME" = https ]; then
-    for kind in '' peer-; do
-      tls+=("--${kind}cert-file=$DIR/tls/member.crt" "--${kind}key-file=$DIR/tls/member.key"
-        "--${kind}trusted-ca-file=$DIR/tls/ca.crt" "--${kind}client-cert-auth")
-    done
-  fi
+  local within=() status=() TLS_FLAGS=()
+  [ "$SCHEME" = http ] || member_tls_flags
   [ -z "$STATUS" ] || status=(--listen-status-urls "$(status_page "$1")")
   [ -z "$APART" ] || within=(nsenter "--net=/proc/$(cat "$DIR/m$1.net")/ns/net")
   "${within[@]}" "$BIN" --name "m$1" --data-dir "$DIR/m$1" --initial-cluster "$cluster" \
     --initial-cluster-token cluster.sh --listen-client-urls "$(client "$1")" --advertise-client-urls "$(client "$1")" \
     --listen-peer-urls "$(peer "$1")" --initial-advertise-peer-urls "$(peer "$1")" \
-    "${tls[@]}" "${status[@]}" "${FLAGS[@]}" >>"$DIR/m$1.log" 2>&1 &
+    "${TLS_FLAGS[@]}" "${status[@]}" "${FLAGS[@]}" >>"$DIR/m$1.log" 2>&1 &
   echo $! >"$DIR/m$1.pid"
 }
-# A member that --start has restarted is not this shell's child, and may stay a zombie.
 is_any_running() {
-  local n pid
-  for n in $(seq "$MEMBERS"); do
-    pid=$(cat "$DIR/m$n.pid")
-    if kill -0 "$pid" 2>/dev/null && ! grep -qs '^State:[[:space:]]*Z' "/proc/$pid/status"; then return 0; fi
-  done
+  local n
+  for n in $(seq "$MEMBERS"); do ! is_alive "$(pid_of "$n")" || return 0; done
   return 1
 }
 part() { # N: gives member N a network of its own, held by a process that sleeps
@@ -92,7 +83,7 @@ finish() {
   # A second signal may end the wait for a member.
   [ -n "$EXITED" ] || trap - INT TERM
   # Once all have exited, a process id can only be reused, or that of a member which --start has just restarted.
-  for n in $(seq "$MEMBERS"); do [ -n "$EXITED" ] || kill "$(cat "$DIR/m$n.pid")" 2>/dev/null || true; done
+  for n in $(seq "$MEMBERS"); do [ -n "$EXITED" ] || kill "$(pid_of "$n")" 2>/dev/null || true; done
   for n in $(seq "$MEMBERS"); do [ -z "$APART" ] || kill "$(cat "$DIR/m$n.net")" 2>/dev/null || true; done
   wait || true
   # The kernel removes a namespace's links in the background, and the next cluster needs their names.

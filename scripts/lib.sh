@@ -21,6 +21,8 @@ reject() {
   exit 2
 }
 
+fail() { echo "FAILED: $*" >&2; exit 1; }
+
 # need_number NAME VALUE
 need_number() { [[ $2 =~ ^[1-9][0-9]{0,5}$ ]] || reject "$1 must be a number from 1 to 999999"; }
 
@@ -61,6 +63,8 @@ need() {
 
 step() { printf '== %s\n' "$*" >&2; "$@"; }
 now_ms() { date +%s%3N; }
+# has_lines FILE COUNT: at least so many.
+has_lines() { [ "$(wc -l <"$1")" -ge "$2" ]; }
 # Below the ports that Linux gives to outgoing connections.
 random_port() { echo $((20000 + RANDOM % 10000)); }
 workspace_version() { sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml"; }
@@ -76,6 +80,18 @@ build_release() {
   mkdir -p "$checkout" && git -C "$ROOT" archive "$1" | tar -x -C "$checkout" &&
     step cargo build --locked --manifest-path "$checkout/Cargo.toml" --target-dir "$checkout/target" --bin keelson &&
     echo "$checkout/target/debug/keelson"
+}
+
+# print_kubeconfig URL CA_FILE TOKEN [NAMESPACE]
+print_kubeconfig() {
+  cat <<END
+apiVersion: v1
+kind: Config
+clusters: [{name: c, cluster: {server: "$1", certificate-authority: "$2"}}]
+users: [{name: u, user: {token: "$3"}}]
+contexts: [{name: x, context: {cluster: c, user: u${4:+, namespace: $4}}}]
+current-context: x
+END
 }
 
 # Processes
@@ -129,6 +145,8 @@ tell_findings() {
   fi
   echo "no finding"
 }
+abort() { finding "$*"; tell_findings; }
+remove_unless_kept() { if [ -n "${KEEP:-}" ] || [ -s "$DIR/findings" ]; then echo "kept: $DIR" >&2; else rm -rf "$DIR"; fi; }
 
 # One member, of Keelson or of etcd: clients at PORT, peers at PORT + 1
 
@@ -158,23 +176,6 @@ start_member() {
 etcdctl_at() { "$PEERS/bin/etcdctl" --endpoints "http://127.0.0.1:$1" "${@:2}"; }
 # status_field PORT NAME: a number from `endpoint status`.
 status_field() { etcdctl_at "$1" endpoint status -w json | grep -o "\"$2\":[0-9]*" | sed -n '1s/.*://p'; }
-# history_fields PORT ARGUMENT...: the numbers in a response that must be equal on two stores with the same history.
-history_fields() { etcdctl_at "$@" -w json | grep -oE '"(revision|hash|hash_revision|compact_revision|count)":[0-9]+' | tr '\n' ' '; }
-
-# same_output PORT OTHER_PORT FUNCTION ARGUMENT...: calls FUNCTION PORT ARGUMENT... for both; fails unless both print the same, and something.
-same_output() {
-  local one other
-  # The lines left out are etcdctl's log, which has times and addresses.
-  one=$("$3" "$1" "${@:4}" 2>&1 | grep -av '^{"level":' | cat -v) || true
-  other=$("$3" "$2" "${@:4}" 2>&1 | grep -av '^{"level":' | cat -v) || true
-  if [ -n "$one" ] && [ "$one" = "$other" ]; then
-    echo "  same: ${*:3}"
-  else
-    echo "  DIFFERENT at ports $1 and $2: ${*:3}"
-    diff <(echo "$one") <(echo "$other") | head -5 || true
-    return 1
-  fi
-}
 
 # latencies: p50 and p99 of the report of `keelson-load --json` on stdin.
 latencies() {
@@ -198,13 +199,20 @@ gateway() { curl -sSm 60 --fail-with-body "$(client_url "$1")/v3/$2" -d "$3"; }
 pid_of() { cat "$DIR/m$1.pid"; }
 cluster_command() { CLUSTER_COMMAND=("$ROOT/scripts/cluster.sh" "${CLUSTER_OPTIONS[@]}" --dir "$DIR" --port "$PORT" --bin "$SERVER"); }
 
-# start_cluster: sets CLUSTER_PID, and waits until all members serve.
+# member_tls_flags: sets the array TLS_FLAGS, for mutual TLS with the certificates of `cluster.sh --tls`.
+# shellcheck disable=SC2034 # The caller reads it.
+member_tls_flags() {
+  TLS_FLAGS=(--{,peer-}{cert-file="$DIR/tls/member.crt",key-file="$DIR/tls/member.key",trusted-ca-file="$DIR/tls/ca.crt",client-cert-auth})
+}
+
+# start_cluster [MEMBERS, default 3]: sets CLUSTER_PID, and waits until so many members serve.
+# shellcheck disable=SC2120 # The argument is optional.
 start_cluster() {
   local n
   cluster_command
   "${CLUSTER_COMMAND[@]}" -- "${FLAGS[@]}" >"$DIR/cluster.log" 2>&1 &
   CLUSTER_PID=$!
-  for n in 1 2 3; do
+  for n in $(seq "${1:-3}"); do
     await "$CLUSTER_PID" grep -q 'ready to serve client requests' "$DIR/m$n.log" || { cat "$DIR/cluster.log" >&2; return 1; }
   done
 }
@@ -236,5 +244,8 @@ kill_member() {
   while is_alive "$pid"; do sleep 0.05; done
 }
 
-# leader_number: the member that leads according to `etcdctl endpoint status` on stdin; nothing if none does.
-leader_number() { awk -F', ' -v port="$PORT" '$9 == "true" {split($1, url, ":"); print (url[3] - port) / 10 + 1}' | tail -1; }
+# leader_number [SECONDS, default 5]: the member that leads; nothing if none does. Fails if a member does not respond in that time.
+leader_number() {
+  "$PEERS/bin/etcdctl" --endpoints "$(client_urls)" --command-timeout "${1:-5}s" endpoint status 2>/dev/null |
+    awk -F', ' -v port="$PORT" '$9 == "true" {split($1, url, ":"); print (url[3] - port) / 10 + 1}' | tail -1
+}

@@ -41,7 +41,6 @@ pass_time() {
   perf stat -x ' ' -p "$(pid_of 1),$(pid_of 2),$(pid_of 3)" "${events[@]/#/--event=}" -- sleep "$LENGTH" 2>&1 |
     awk '{sub(/.*sys_enter_/, "", $2); print $2, $1}'
 }
-has_watchers() { [ "$(metric_sum etcd_debugging_mvcc_watcher_total '' "$1")" -ge "$2" ]; }
 # measure WHAT entries|gets MESSAGES_MAX MEMBER ARGUMENT...: one line, from the middle of a run of keelson-load. There is no
 # limit where the messages depend on how many requests share an entry.
 measure() {

@@ -99,7 +99,6 @@ fi
 
 # Members
 
-fail() { echo "FAILED: $*" >&2; exit 1; }
 fail_with_log() { tail -n 20 "$work/$1.log" >&2; fail "${*:2}"; }
 progress() { say "$*" >&2; }
 ctl() { etcdctl_at "$PORT" --command-timeout "${timeout}s" "$@"; }

@@ -24,7 +24,7 @@ new_cluster() {
   stop_cluster
   rm -rf "${DIR:?}"/*
   start_cluster
-  leader=$("$PEERS/bin/etcdctl" --endpoints "$(client_urls)" endpoint status | leader_number)
+  leader=$(leader_number)
   term=$(status_field "$PORT" raftTerm)
 }
 load() { "$LOAD" "$@" --endpoint "$(client_url "$leader")"; }

@@ -8,7 +8,6 @@ cd "$ROOT" || exit
 PATH=$(realpath "${BIN:-target/release}"):$PEERS/bin:$PATH
 # The manual uses this name for the binary itself.
 unset BIN
-fail() { echo "FAILED: $*" >&2; exit 1; }
 TMPDIR=$(mktemp -d)
 export TMPDIR
 finish() {

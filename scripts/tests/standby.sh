@@ -14,14 +14,10 @@ start_link() {
 
 # start_added N FLAG...: starts a member that was added to the cluster, and waits until it serves.
 start_added() {
-  local kind tls=()
-  for kind in '' peer-; do
-    tls+=("--${kind}cert-file=$DIR/tls/member.crt" "--${kind}key-file=$DIR/tls/member.key"
-      "--${kind}trusted-ca-file=$DIR/tls/ca.crt" "--${kind}client-cert-auth")
-  done
+  member_tls_flags
   : >"$DIR/m$1.log"
   "$SERVER" --data-dir "$DIR/m$1" --listen-client-urls "$(client_url "$1")" --advertise-client-urls "$(client_url "$1")" \
-    "${tls[@]}" "${@:2}" >>"$DIR/m$1.log" 2>&1 &
+    "${TLS_FLAGS[@]}" "${@:2}" >>"$DIR/m$1.log" 2>&1 &
   ADDED_PIDS[$1]=$!
   await $! grep -q 'ready to serve client requests' "$DIR/m$1.log" || { tail -5 "$DIR/m$1.log" >&2; return 1; }
 }

@@ -15,7 +15,6 @@ work=$(mktemp -d) port=${PORT:-$(random_port)} pids=()
 trap 'stop_processes TERM "${pids[@]}"; rm -rf "$work"' EXIT
 cd "$work"
 ulimit -n 1024
-fail() { echo "FAILED: $*" >&2; exit 1; }
 serve() { start_member "$1" "$keelson" --data-dir "$2" --log-level error; pids+=("$MEMBER_PID"); }
 call() { curl -sSm 60 --fail-with-body "http://127.0.0.1:$1/v3/kv/$2" -d "$3"; }
 files() { find "$1" -type f | wc -l; }

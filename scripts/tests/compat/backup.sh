@@ -8,15 +8,14 @@
 # env: BIN (default target/release) has keelson and keelson-load; PEERS (default ~/.cache/keelson-peers) bin/etcd, etcdctl and
 # etcdutl. PORT (default random) is the first port.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
-. "$(dirname "$0")/../../lib.sh"
+# shellcheck source=scripts/tests/compat/common.sh
+. "$(dirname "$0")/common.sh"
 cd "$ROOT"
 : "${BIN:=target/release}"
 keys=20000
 parse_options '--keys=keys' "$@"
 work=$(mktemp -d) port=${PORT:-$(random_port)} pids=()
 trap 'stop_processes TERM "${pids[@]}"; rm -rf "$work"' EXIT
-serve() { start_member "$@" --log-level error; pids+=("$MEMBER_PID"); }
 
 serve "$port" "$BIN/keelson" --data-dir "$work/keelson"
 url=http://127.0.0.1:$port
@@ -29,19 +28,17 @@ etcdctl_at "$port" del gone >/dev/null
 lease=$(etcdctl_at "$port" lease grant 5000 | cut -d' ' -f2)
 etcdctl_at "$port" put --lease "$lease" leased x >/dev/null
 
-start=$(date +%s%N)
+start=$(now_ms)
 etcdctl_at "$port" snapshot save "$work/copy.db"
-echo "saved $(($(stat -c %s "$work/copy.db") / 1000000)) MB in $((($(date +%s%N) - start) / 1000000)) ms"
+echo "saved $(($(stat -c %s "$work/copy.db") / 1000000)) MB in $(($(now_ms) - start)) ms"
 "$PEERS/bin/etcdutl" snapshot status "$work/copy.db" -w table
-"$PEERS/bin/etcdutl" snapshot restore "$work/copy.db" --data-dir "$work/etcd" --initial-cluster "default=http://127.0.0.1:$((port + 3))" \
-  --initial-advertise-peer-urls "http://127.0.0.1:$((port + 3))" >/dev/null 2>&1
+for_member $((port + 2)) "$PEERS/bin/etcdutl" snapshot restore "$work/copy.db" --data-dir "$work/etcd" >/dev/null 2>&1
 serve $((port + 2)) "$PEERS/bin/etcd" --data-dir "$work/etcd"
 
 etcdctl_at $((port + 2)) snapshot save "$work/back.db" >/dev/null
-start=$(date +%s%N)
-"$BIN/keelson" import --from "$work/back.db" --bump-revision 0 --data-dir "$work/imported" --initial-cluster "default=http://127.0.0.1:$((port + 5))" \
-  --initial-advertise-peer-urls "http://127.0.0.1:$((port + 5))"
-echo "imported in $((($(date +%s%N) - start) / 1000000)) ms"
+start=$(now_ms)
+for_member $((port + 4)) "$BIN/keelson" import --from "$work/back.db" --bump-revision 0 --data-dir "$work/imported"
+echo "imported in $(($(now_ms) - start)) ms"
 "$BIN/keelson" check "$work/imported" 2>/dev/null | tail -1
 serve $((port + 4)) "$BIN/keelson" --data-dir "$work/imported"
 

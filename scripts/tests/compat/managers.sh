@@ -62,8 +62,7 @@ write() {
     if ETCDCTL_DIAL_TIMEOUT=300ms ETCDCTL_COMMAND_TIMEOUT=1s ctl $((i % 3 + 1)) put "written/$i" x; then echo "written/$i" >>acknowledged; fi
   done >/dev/null 2>&1
 }
-has_written() { [ "$(wc -l <acknowledged)" -ge "$1" ]; }
-await_writes() { await "$writer" has_written $(($(wc -l <acknowledged) + 6)); }
+await_writes() { await "$writer" has_lines acknowledged $(($(wc -l <acknowledged) + 6)); }
 
 MEMBERS=(1 2 3)
 rm -r m1
@@ -144,7 +143,7 @@ start 1 "$SERVER" --force-new-cluster; serves 1; has_value saved; stop 1
 
 echo "Kubespray: the archive's binary starts with its variables, and reports the archive's version"
 version=$("$SERVER" --version | sed -n 's/^etcd Version: //p')
-name=etcd-v$version-linux-$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
+name=etcd-v$version-linux-$(release_architecture)
 mkdir "$name" unpacked
 cp "$PEERS"/bin/etcd{,ctl,utl} "$name"
 tar -cf - "$name" | gzip -1 >"$name.tar.gz"

@@ -8,8 +8,8 @@
 # env: BIN (default target/release) has keelson, LOAD (default BIN) keelson-load; PEERS (default ~/.cache/keelson-peers) bin/etcd,
 # etcdctl and etcdutl; PORT (default chance) the first of 6 ports.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
-. "$(dirname "$(realpath "$0")")/../../lib.sh"
+# shellcheck source=scripts/tests/compat/common.sh
+. "$(dirname "$(realpath "$0")")/common.sh"
 cd "$ROOT"
 : "${BIN:=target/release}" "${PORT:=$(random_port)}"
 : "${LOAD:=$BIN}"
@@ -19,7 +19,6 @@ work=$(mktemp -d) failed=0 pids=()
 trap 'stop_processes TERM "${pids[@]}"; rm -rf "$work"' EXIT
 old=$PORT new=$((PORT + 2)) back=$((PORT + 4))
 MEMBER_LOG=$work/log
-serve() { start_member "$@" --log-level error; pids+=("$MEMBER_PID"); }
 # In the background, so that what is killed is the load itself.
 write() { exec "$LOAD/keelson-load" put --endpoint "http://127.0.0.1:$1" --keys "$keys" --connections 4 --calls 8 --rate "$rate" --seconds "$2"; }
 leases() { etcdctl_at "$1" lease list | sort; etcdctl_at "$1" lease timetolive --keys "$lease" | sed 's/remaining([0-9]*s)//' | tr -s '([] )' '\n' | sort; }
@@ -63,8 +62,7 @@ equal "$old" "$new"
 
 echo "back to an etcd, under writes"
 etcdctl_at "$new" snapshot save "$work/copy.db" >/dev/null 2>&1
-"$PEERS/bin/etcdutl" snapshot restore "$work/copy.db" --data-dir "$work/back" --initial-cluster "default=http://127.0.0.1:$((back + 1))" \
-  --initial-advertise-peer-urls "http://127.0.0.1:$((back + 1))" >/dev/null 2>&1
+for_member "$back" "$PEERS/bin/etcdutl" snapshot restore "$work/copy.db" --data-dir "$work/back" >/dev/null 2>&1
 serve "$back" "$PEERS/bin/etcd" --data-dir "$work/back"
 write "$new" 5 >"$work/puts" 2>&1 &
 writer=$!

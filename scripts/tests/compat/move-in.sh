@@ -8,8 +8,8 @@
 # env: BIN (default target/release) has keelson; PEERS (default ~/.cache/keelson-peers) bin/etcd, etcdctl and etcdutl; PORT (default
 # chance) the first of 4 ports.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
-. "$(dirname "$(realpath "$0")")/../../lib.sh"
+# shellcheck source=scripts/tests/compat/common.sh
+. "$(dirname "$(realpath "$0")")/common.sh"
 cd "$ROOT"
 : "${BIN:=target/release}" "${PORT:=$(random_port)}"
 puts=20000
@@ -19,7 +19,6 @@ trap 'stop_processes TERM "$etcd" "$keelson"; rm -rf "$work"' EXIT
 MEMBER_LOG=$work/log
 # etcdctl logs in as ETCDCTL_USER once that is set.
 unset ETCDCTL_USER
-serve() { start_member "$@" --log-level error; }
 # Writes only what a client asks for: etcd's database gets it after an hour, or when it ends well.
 lazy=(--backend-batch-interval 1h --backend-batch-limit 1000000)
 
@@ -82,8 +81,7 @@ watched() { timeout 5 "$PEERS/bin/etcdctl" --endpoints "http://127.0.0.1:$1" wat
 compare() { same_output "$PORT" $((PORT + 2)) "$@" || failed=1; }
 import() { # FROM: makes $work/keelson
   rm -rf "$work/keelson"
-  "$BIN/keelson" import --from "$1" --data-dir "$work/keelson" --initial-cluster "default=http://127.0.0.1:$((PORT + 3))" \
-    --initial-advertise-peer-urls "http://127.0.0.1:$((PORT + 3))"
+  for_member $((PORT + 2)) "$BIN/keelson" import --from "$1" --data-dir "$work/keelson"
 }
 check() { # starts both on what they have, and compares
   serve "$PORT" "$PEERS/bin/etcd" --data-dir "$work/etcd"; etcd=$MEMBER_PID
@@ -120,8 +118,7 @@ serve "$PORT" "$PEERS/bin/etcd" --data-dir "$work/etcd"; etcd=$MEMBER_PID
 etcdctl_at "$PORT" snapshot save "$work/copy.db" >/dev/null 2>&1
 stop_processes TERM "$etcd"
 rm -rf "$work/etcd"
-"$PEERS/bin/etcdutl" snapshot restore "$work/copy.db" --data-dir "$work/etcd" --initial-cluster "default=http://127.0.0.1:$((PORT + 1))" \
-  --initial-advertise-peer-urls "http://127.0.0.1:$((PORT + 1))" >/dev/null 2>&1
+for_member "$PORT" "$PEERS/bin/etcdutl" snapshot restore "$work/copy.db" --data-dir "$work/etcd" >/dev/null 2>&1
 import "$work/etcd"
 check
 [ "$failed" = 0 ]

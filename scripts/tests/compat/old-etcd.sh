@@ -5,8 +5,8 @@
 # env: SERVER (default target/release/keelson); PEERS (default ~/.cache/keelson-peers) has bin/etcd, etcdctl, etcdutl, etcd-3.4,
 # etcdctl-3.4 and etcd-3.5; PORT (default random) is the first of 4 ports.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
-. "$(dirname "$(realpath "$0")")/../../lib.sh"
+# shellcheck source=scripts/tests/compat/common.sh
+. "$(dirname "$(realpath "$0")")/common.sh"
 [ $# = 0 ] || usage
 : "${SERVER:=$ROOT/target/release/keelson}" "${PORT:=$(random_port)}"
 need 'run scripts/peers/etcd.sh and scripts/peers/old-etcd.sh' "$PEERS"/bin/{etcd,etcdctl,etcdutl,etcd-3.4,etcdctl-3.4,etcd-3.5}

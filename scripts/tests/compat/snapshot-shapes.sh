@@ -7,8 +7,8 @@
 # env: BIN (default target/release) has keelson; PEERS (default ~/.cache/keelson-peers) bin/etcd, etcdctl and etcdutl; PORT (default
 # random) is the first of 4 ports. Needs curl.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
-. "$(dirname "$0")/../../lib.sh"
+# shellcheck source=scripts/tests/compat/common.sh
+. "$(dirname "$0")/common.sh"
 cd "$ROOT"
 : "${BIN:=target/release}" "${PORT:=$(random_port)}"
 [ $# -gt 0 ] || set -- puts:3 puts:369 puts:370 puts:372 puts:375 puts:741 users:2:2100 users:3:2100 users:9:2100 users:10:1340 users:5:4090
@@ -44,8 +44,7 @@ check() {
   stop
   # This runs bbolt's own consistency check.
   "$PEERS/bin/etcdutl" snapshot status "$work/db"
-  "$PEERS/bin/etcdutl" snapshot restore "$work/db" --data-dir "$work/etcd" --initial-cluster "default=http://127.0.0.1:$((etcd + 1))" \
-    --initial-advertise-peer-urls "http://127.0.0.1:$((etcd + 1))"
+  for_member "$etcd" "$PEERS/bin/etcdutl" snapshot restore "$work/db" --data-dir "$work/etcd"
   # Commit, and so rebalance, after every change.
   start "$etcd" "$PEERS/bin/etcd" --data-dir "$work/etcd" --backend-batch-limit 1
   compact

@@ -45,7 +45,7 @@ id_of() { # N: the id of member N; nothing if it is none; fails if nobody knows
 }
 replace() { # N LOST: member N is removed, and comes back with an empty disk; with LOST=1 it has lost that before
   local id until=$((SECONDS + 60)) peer="http://10.77.0.$1:$((PORT + 10 * ($1 - 1) + 1))" served logged log
-  late() { [ $SECONDS -ge $until ] && echo "m$1 $2 for 60 s" >>"$DIR/findings"; }
+  late() { [ $SECONDS -ge $until ] && finding "m$1 $2 for 60 s"; }
   if [ "$2" = 1 ]; then
     kill_member "$1"
     rm -rf "${DIR:?}/m$1"/*
@@ -59,7 +59,7 @@ replace() { # N LOST: member N is removed, and comes back with an empty disk; wi
     log=$(tail -n "+$((logged + 1))" "$DIR/m$1.log")
     # After an earlier replacement, the flags give the ID of a removed member.
     [[ $log =~ 'has already been bootstrapped'|'was removed from the cluster' && $log != *'serving peer traffic'* ]] ||
-      echo "m$1 was not rejected without its data" >>"$DIR/findings"
+      finding "m$1 was not rejected without its data"
   fi
   until id=$(id_of "$1") && [ -z "$id" ]; do
     [ -z "$id" ] || etcdctl member remove "$id" >/dev/null || true

@@ -17,9 +17,8 @@ prepare_run() {
 finish_run() {
   stop_processes TERM "${HELPERS[@]}"
   stop_cluster
-  if [ -n "${KEEP:-}" ] || [ -s "$DIR/findings" ]; then echo "kept: $DIR" >&2; else rm -rf "$DIR"; fi
+  remove_unless_kept
 }
-abort() { finding "$*"; tell_findings; }
 
 ranges() { "$SERVER" ranges "$@" --endpoints "$(client_url 1)"; }
 range_count() { ranges --json | wc -l; }
@@ -30,6 +29,8 @@ action_summary() { echo "$(actions split) splits, $(actions merge) merges, $(act
 # all_within BYTES: prints yes if no range is larger.
 all_within() { ranges --json | jq -rs --argjson most "$1" 'map(.bytes) | max | if . <= $most then "yes" else "a range of \(.) bytes" end'; }
 
+# has_watchers MEMBER COUNT: at least so many.
+has_watchers() { [ "$(metric_sum etcd_debugging_mvcc_watcher_total '' "$1")" -ge "$2" ]; }
 newest_revision() { gateway 1 kv/range '{"key": "AA=="}' | jq -r .header.revision; }
 compact_all() { gateway 1 kv/compaction "{\"revision\": $(newest_revision)}" >/dev/null || finding "the compaction failed"; }
 # run_load NAME ARGUMENT...: runs keelson-load, and leaves its report in $DIR/NAME.json. A failed request or lost event is a finding.

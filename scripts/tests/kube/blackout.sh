@@ -17,7 +17,7 @@ ENDPOINTS=$(client_urls)
 clean_up() {
   stop_processes KILL "${PIDS[@]}"
   stop_cluster
-  if [ -n "${KEEP:-}" ]; then echo "kept: $DIR" >&2; else rm -rf "$DIR"; fi
+  remove_unless_kept
 }
 trap clean_up EXIT
 fail() { KEEP=1; echo "FAIL: $*" >&2; exit 1; }
@@ -39,14 +39,7 @@ within 30 ctl --endpoints "$ENDPOINTS" endpoint health
 openssl genrsa -out "$DIR/accounts.key" 2048 2>/dev/null
 token=$(openssl rand -hex 16)
 echo "$token,admin,admin,system:masters" >"$DIR/tokens.csv"
-cat >"$DIR/kubeconfig" <<END
-apiVersion: v1
-kind: Config
-clusters: [{name: c, cluster: {server: "https://127.0.0.1:$APIPORT", certificate-authority: "$TLS/ca.crt"}}]
-users: [{name: u, user: {token: "$token"}}]
-contexts: [{name: x, context: {cluster: c, user: u}}]
-current-context: x
-END
+print_kubeconfig "https://127.0.0.1:$APIPORT" "$TLS/ca.crt" "$token" >"$DIR/kubeconfig"
 # The advertised address must not be loopback; it is published, and never dialled.
 kube-apiserver --etcd-servers "$ENDPOINTS" --etcd-cafile "$TLS/ca.crt" --etcd-certfile "$TLS/root.crt" --etcd-keyfile "$TLS/root.key" \
   --bind-address 127.0.0.1 --advertise-address 192.0.2.1 --secure-port "$APIPORT" --token-auth-file "$DIR/tokens.csv" \

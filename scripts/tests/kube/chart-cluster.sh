@@ -29,7 +29,6 @@ openssl req "${key[@]}" -subj /CN=keelson -keyout "$TLS/tls.key" 2>/dev/null |
     -extfile <(echo "subjectAltName=DNS:*.$DOMAIN,IP:127.0.0.1") 2>/dev/null
 
 export RUN=$DIR/kube APIPORT=26443 KUBECONFIG=$DIR/kube/pki/admin.kubeconfig KUBECACHEDIR=$DIR/cache HELM_NAMESPACE=ops
-k() { kubectl --namespace ops "$@"; }
 ETCD=start KWOK=off scripts/tests/kube/control-plane.sh up >"$DIR/up.log" || fail "$(cat "$DIR/up.log")"
 mkdir "$DIR/down"
 export DIR
@@ -48,9 +47,6 @@ PIDS["kubelet"]=$!
     k create -f -
 } >/dev/null
 wait_until k get serviceaccount default
-
-# holds OBJECT CONDITION: the condition is a jq filter.
-holds() { k get "$1" -o json | jq -en "input | $2" >/dev/null; }
 
 # nodes COUNT: adds nodes until there are so many, five at most.
 nodes() {
@@ -74,10 +70,6 @@ not_ready() { local n; for n; do wait_until holds "pod/keelson-$n" 'all(.status.
 down() { local n; for n; do touch "$DIR/down/keelson-$n"; done; not_ready "$@"; }
 up() { local n; for n; do rm "$DIR/down/keelson-$n"; done; }
 delete_pod() { k delete pod "keelson-$1" --timeout=180s >/dev/null; }
-rolled_out() {
-  wait_until holds statefulset/keelson '.status.observedGeneration == .metadata.generation
-    and ([.spec.replicas, (.status | .replicas, .updatedReplicas, .readyReplicas)] | unique | length == 1)'
-}
 
 # lose N...: replaces the volumes of these pods, and leaves the pods down.
 lose() {

@@ -15,7 +15,7 @@ for scenario; do [[ " ${SCENARIOS[*]} " == *" $scenario "* ]] || usage; done
 RELEASE=${RELEASE:-09fabe97}
 SERVER=$(realpath -m "${SERVER:-${CARGO_TARGET_DIR:-target}/release/keelson}")
 need "build it, or set SERVER" "$SERVER"
-OLD=${OLD:-${RELEASED_SERVER:-$(build_release "$RELEASE")}}
+OLD=${OLD:-$(build_release "$RELEASE")}
 OLD=$(realpath -e "$OLD")
 export SERVER OLD
 # shellcheck source=scripts/tests/kube/nodes.sh
@@ -316,10 +316,6 @@ ready_for() {
 may_evict() {
   jq -n --arg name "keelson-$1" '{apiVersion: "policy/v1", kind: "Eviction", metadata: {$name}}' |
     k create --raw "/api/v1/namespaces/ops/pods/keelson-$1/eviction?dryRun=All" -f -
-}
-rolled_out() {
-  wait_until holds statefulsets 'all(.items[]; .status.observedGeneration == .metadata.generation
-    and ([.spec.replicas, (.status | .replicas, .updatedReplicas, .readyReplicas)] | unique | length == 1))'
 }
 
 # has_new_history CLUSTER_ID REVISION: those of the cluster before its recovery.

@@ -18,12 +18,9 @@ PORT=${PORT:-24990}
 NODE_COUNT=100 PODS=200 KILL=1
 parse_options '--nodes=NODE_COUNT --pods=PODS --no-kill:KILL=' "$@"
 . scripts/tests/kube/common.sh
-CLIENT=http://127.0.0.1:$PORT
-MEMBER_LOG=$DIR/server.log
-start_server() { start_member "$PORT" "$SERVER" --data-dir "$DIR/data" || { finding "the server did not start"; exit 1; }; }
 say "server: $SERVER"
-start_server
-kube up "$CLIENT" || { finding "Kubernetes did not come up"; exit 1; }
+start_store || abort "the server did not start"
+kube up "$(client_url 1)" || abort "Kubernetes did not come up"
 kube smoke >"$DIR/smoke.log" 2>&1 || finding "the smoke test failed: $(tail -1 "$DIR/smoke.log")"
 wait_for "smoke deployment" 60 5 kube k -n demo get deployment web -o 'jsonpath={.status.readyReplicas}' &
 SMOKE=$!
@@ -44,7 +41,7 @@ if [ -n "$KILL" ]; then
   say "kill -9 with $(running_pods) pods running"
   stop_processes KILL "$MEMBER_PID"
   sleep 1
-  start_server
+  start_store || abort "the server did not start"
   # The apiserver's own back-off after the outage belongs to it.
   OUTAGE_TO=$(date -d '+20 seconds' +%H:%M:%S)
   say "server restarted"
@@ -53,7 +50,7 @@ wait_for "pods running" 240 "$PODS" nudged_running_pods
 kube k scale deployment scaled --replicas=0 >/dev/null
 wait_for "pods left" 240 0 nudged_all_pods
 kube k get --raw /readyz >/dev/null || finding "the apiserver is not ready at the end"
-kill -0 "$MEMBER_PID" 2>/dev/null || finding "the server has died: $(tail -3 "$DIR/server.log")"
+kill -0 "$MEMBER_PID" 2>/dev/null || finding "the server has died: $(tail -3 "$DIR/store.log")"
 
 # Lines of klog begin with severity, date and time; those of the outage are expected. The others are not.
 outside_outage() { awk -v from="$OUTAGE_FROM" -v to="$OUTAGE_TO" '{time = substr($2, 1, 8)} from == "" || time < from || time > to'; }

@@ -19,11 +19,18 @@ clean_up() {
   trap '' INT TERM
   kube down >/dev/null 2>&1 || true
   end_servers
-  if [ -n "${KEEP:-}" ] || [ -s "$DIR/findings" ]; then echo "kept: $DIR" >&2; else rm -rf "$DIR"; fi
+  remove_unless_kept
 }
 trap clean_up EXIT
 trap 'exit 130' INT TERM
 kube() { "$ROOT/scripts/tests/kube/control-plane.sh" "$@"; }
+# admin_curl CURL_ARGUMENT...: a request to the API server. Much cheaper than kubectl.
+admin_curl() { curl -s --cacert "$RUN/pki/ca.crt" -H "Authorization: Bearer admintoken" "$@"; }
+# json_curl CURL_ARGUMENT...: the same with a body in JSON, and a minute at most.
+json_curl() { admin_curl -m 60 -H "Content-Type: application/json" "$@"; }
+# start_store [FLAG...]: one member, with its data in DIR/data and its log in DIR/store.log.
+# shellcheck disable=SC2120 # The flags are optional.
+start_store() { MEMBER_LOG=$DIR/store.log start_member "$PORT" "$SERVER" --data-dir "$DIR/data" "$@"; }
 all_ready() { kube k get nodes --no-headers | grep -c ' Ready'; }
 running_pods() { kube k get pods -l app=scaled --field-selector=status.phase=Running --no-headers | wc -l; }
 all_pods() { kube k get pods -l app=scaled --no-headers | wc -l; }
@@ -65,7 +72,7 @@ start_watch() {
   : >"$DIR/watch-ends"
   # shellcheck disable=SC2094 # tail reads the file only after curl has exited
   while :; do
-    curl -fsN --cacert "$RUN/pki/ca.crt" -H "Authorization: Bearer admintoken" "${@:2}" "$1&timeoutSeconds=86400&resourceVersion=$version" || break
+    admin_curl -fN "${@:2}" "$1&timeoutSeconds=86400&resourceVersion=$version" || break
     version=$(tail -1 "$DIR/watch" | jq -er .object.metadata.resourceVersion) || break
     echo "$version" >>"$DIR/watch-ends"
   done >>"$DIR/watch" &
@@ -83,7 +90,7 @@ check_watch() {
 holders() { kube k -n kube-system get lease kube-controller-manager kube-scheduler -o 'jsonpath={range .items[*]}{.metadata.name} {.spec.holderIdentity} {.spec.leaseTransitions}{"\n"}{end}'; }
 # start_kubernetes ENDPOINTS NODES
 start_kubernetes() {
-  kube up "$1" || { finding "Kubernetes did not come up"; exit 1; }
+  kube up "$1" || abort "Kubernetes did not come up"
   kube nodes "$2" >/dev/null
   wait_for "nodes ready" 180 "$2" all_ready
 }
@@ -93,11 +100,23 @@ note_components() {
   HOLDERS=$(holders)
 }
 check_components() {
-  local component
   [ "$(holders)" = "$HOLDERS" ] || finding "leases changed hands: $HOLDERS, now $(holders)"
-  for component in kube-apiserver kube-controller-manager kube-scheduler kwok; do
-    kill -0 "$(cat "$RUN/$component.pid")" 2>/dev/null || finding "$component has ended: $(tail -1 "$RUN/$component.log" | cut -c1-300)"
-  done
+  check_running kube-apiserver kube-controller-manager kube-scheduler kwok
+}
+is_running() { kill -0 "$(cat "$RUN/$1.pid")" 2>/dev/null; } # COMPONENT
+check_running() {
+  local component
+  for component; do is_running "$component" || finding "$component has ended: $(tail -1 "$RUN/$component.log" | cut -c1-300)"; done
+}
+cluster_has_leader() { [ -n "$(leader_number)" ]; }
+# start_on_cluster NODES: three members, and Kubernetes on them with the deployment `scaled` at no pods. Notes its leaders and caches.
+start_on_cluster() {
+  start_cluster
+  await "$CLUSTER_PID" cluster_has_leader
+  start_kubernetes "$(client_urls)" "$1"
+  kube k create deployment scaled --image=none:1 --replicas=0 >/dev/null
+  note_components
+  count_caches
 }
 # scale_to_and_fro PODS: scales the deployment up and down until $DIR/over exists.
 scale_to_and_fro() {

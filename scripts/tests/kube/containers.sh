@@ -4,11 +4,11 @@
 # The calling script is restarted in private network, mount and PID namespaces: it reaches no network outside, and none of its processes
 # outlives it. DIR is its scratch directory, which is kept after a failure. Needs root, jq, and python3 with PyYAML.
 
-PEERS=${PEERS:-$HOME/.cache/keelson-peers}
+source scripts/lib.sh
 SERVER=$(realpath -m "${SERVER:-${CARGO_TARGET_DIR:-target}/release/keelson}")
 if [ -z "${IN_NAMESPACES:-}" ]; then
-  [ "$(id -u)" = 0 ] || { echo "run this as root: containers get their own users and mounts" >&2; exit 2; }
-  [ -x "$SERVER" ] || { echo "no $SERVER; build it, or set SERVER" >&2; exit 2; }
+  [ "$(id -u)" = 0 ] || reject "run this as root: containers get their own users and mounts"
+  [ -x "$SERVER" ] || reject "no $SERVER; build it, or set SERVER"
   IN_NAMESPACES=1 exec unshare --net --mount --pid --fork --kill-child --mount-proc "scripts/tests/kube/$(basename "$0")"
 fi
 ip link set lo up
@@ -26,7 +26,6 @@ trap clean_up EXIT
 trap 'exit 130' INT TERM
 
 say() { printf '%4d s  %s\n' "$SECONDS" "$*"; }
-fail() { echo "FAILED: $*" >&2; exit 1; }
 require() { for binary; do command -v "$binary" >/dev/null || fail "no $binary in $PEERS/bin or PATH"; done; }
 
 # wait_until COMMAND...: repeats it until it succeeds, for three minutes at most.
@@ -36,6 +35,14 @@ wait_until() {
     [ "$SECONDS" -lt "$deadline" ] || fail "$*: $(cat "$DIR/last")"
     sleep 0.5
   done
+}
+
+k() { kubectl --namespace ops "$@"; }
+# holds OBJECT CONDITION: the condition is a jq filter.
+holds() { k get "$1" -o json | jq -en "input | $2" >/dev/null; }
+rolled_out() {
+  wait_until holds statefulsets '.items != [] and all(.items[]; .status.observedGeneration == .metadata.generation
+    and ([.spec.replicas, (.status | .replicas, .updatedReplicas, .readyReplicas)] | unique | length == 1))'
 }
 
 # Converts YAML documents to a JSON array.

@@ -49,15 +49,7 @@ admintoken,admin,admin-uid,"system:masters"
 kcmtoken,system:kube-controller-manager,kcm-uid
 schedtoken,system:kube-scheduler,sched-uid
 T
-  for u in admin kcm sched; do cat > pki/$u.kubeconfig <<T
-apiVersion: v1
-kind: Config
-clusters: [{name: c, cluster: {server: "https://127.0.0.1:$APIPORT", certificate-authority: "$RUN/pki/ca.crt"}}]
-users: [{name: u, user: {token: ${u}token}}]
-contexts: [{name: x, context: {cluster: c, user: u}}]
-current-context: x
-T
-  done
+  for u in admin kcm sched; do print_kubeconfig "https://127.0.0.1:$APIPORT" "$RUN/pki/ca.crt" ${u}token >pki/$u.kubeconfig; done
 }
 
 running() { [ -f "$1.pid" ] && kill -0 "$(cat "$1.pid")" 2>/dev/null; }
@@ -84,8 +76,8 @@ up)
   pki; URL=${2:-http://127.0.0.1:$ETCDPORT}
   if [ "${ETCD:-}" = start ]; then
     rm -rf etcd-data
-    bg etcd "$BIN/etcd" --data-dir "$RUN/etcd-data" --listen-client-urls "http://127.0.0.1:$ETCDPORT" --advertise-client-urls "http://127.0.0.1:$ETCDPORT" \
-      --listen-peer-urls "http://127.0.0.1:$((ETCDPORT+1))" --initial-advertise-peer-urls "http://127.0.0.1:$((ETCDPORT+1))" --initial-cluster "default=http://127.0.0.1:$((ETCDPORT+1))" --logger zap
+    member_flags "$ETCDPORT"
+    bg etcd "$BIN/etcd" --data-dir "$RUN/etcd-data" "${MEMBER_FLAGS[@]}" --logger zap
     waitfor etcd 20 "$BIN/etcdctl" --endpoints "http://127.0.0.1:$ETCDPORT" endpoint health
   fi
   started=$SECONDS

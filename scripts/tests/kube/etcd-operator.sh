@@ -66,7 +66,6 @@ write() {
     sleep 0.2
   done
 }
-has_written() { [ "$(wc -l <acknowledged)" -ge "$1" ]; }
 
 has_voters() { [ "$(ctl 0 member list | awk -F', ' '{print $2, $6}' | uniq -c | xargs)" = "$1 started false" ]; }
 runs() { [ "$(curl -fsm5 "$(url "$1")/metrics" | awk '/^keelson_/ {found = 1} END {print found ? "keelson" : "etcd"}')" = "$2" ]; }
@@ -78,7 +77,7 @@ check() {
   wait_until holds "statefulset/$CLUSTER" ".spec.replicas == $1 and .status.replicas == $1 and .status.readyReplicas == $1"
   wait_until has_voters "$1"
   for ((n = 0; n < $1; n++)); do wait_until ctl $n endpoint health; done
-  wait_until has_written $(($(wc -l <acknowledged) + 6))
+  wait_until has_lines acknowledged $(($(wc -l <acknowledged) + 6))
   sort acknowledged >expected
   for ((n = 0; n < $1; n++)); do
     runs $n "$2" || fail "member $n does not run $2"

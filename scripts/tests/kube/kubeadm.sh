@@ -179,8 +179,7 @@ write() {
     sleep 0.5
   done
 }
-has_written() { [ "$(wc -l <"$DIR/acknowledged")" -ge "$1" ]; }
-await_writes() { wait_until has_written $(($(wc -l <"$DIR/acknowledged") + 3)); }
+await_writes() { wait_until has_lines "$DIR/acknowledged" $(($(wc -l <"$DIR/acknowledged") + 3)); }
 
 # check_writes: as `check`; also, writes continue and every node has all that were acknowledged.
 check_writes() {

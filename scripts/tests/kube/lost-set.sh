@@ -30,10 +30,7 @@ store() {
 }
 header() { store root "$1" get none -w fields | sed -n "s/^\"$2\" : //p"; }
 # api RESOURCE CURL_ARGUMENT...
-api() {
-  curl -fsm 20 --cacert "$RUN/pki/ca.crt" -H "Authorization: Bearer admintoken" -H "Content-Type: application/json" "${@:2}" \
-    "https://127.0.0.1:$APIPORT/api/v1/namespaces/written/$1"
-}
+api() { json_curl -f -m 20 "${@:2}" "https://127.0.0.1:$APIPORT/api/v1/namespaces/written/$1"; }
 create() { api "$1" -d "{\"metadata\":{\"generateName\":\"o-\"},\"data\":{\"x\":\"$(head -c 600 /dev/urandom | base64 -w0)\"}}"; }
 create_for_ever() {
   local object
@@ -41,17 +38,12 @@ create_for_ever() {
     if object=$(create "$1"); then echo "${object//$'\n'/}" >>"$DIR/$1"; else sleep 0.2; fi
   done
 }
-has_created() { [ "$(wc -l <"$DIR/configmaps")" -ge "$1" ] && [ "$(wc -l <"$DIR/secrets")" -ge "$1" ]; }
+has_created() { has_lines "$DIR/configmaps" "$1" && has_lines "$DIR/secrets" "$1"; }
 # A sorted line for each object on stdin, with its revision first.
 summary() { jq -r '[.metadata | .resourceVersion, .name, .uid] + [.data.x] | join(" ")' | sort; }
 checksums() { find "$DIR/old" -type f -exec cksum {} + | sort; }
-start_all() {
-  local n
-  start_cluster
-  for n in 4 5 6; do await "$CLUSTER_PID" grep -q 'ready to serve client requests' "$DIR/m$n.log"; done
-}
 
-start_all
+start_cluster 6
 { store root 1 user add root --no-password && store root 1 role add root && store root 1 user grant-role root root &&
   store root 1 auth enable; } >/dev/null
 old_id=$(header 1 ClusterID) survivor=$((3 * SET + 1))
@@ -86,7 +78,7 @@ for n in 1 2 3 4 5 6; do
   "$SERVER" restore --from "$DIR/rescue" --name m$n --data-dir "$DIR/m$n" --initial-advertise-peer-urls "$(peer_url $n)" \
     --initial-cluster "$cluster" --initial-cluster-token cluster.sh "${FLAGS[@]}" || abort "member $n was not restored"
 done
-start_all
+start_cluster 6
 
 bumped=$(header 1 Revision)
 [ "$bumped" -gt $((revision + 1000000000)) ] || finding "revision $revision was bumped to $bumped"

@@ -24,11 +24,10 @@ end_servers() { stop_sites; }
 OBJECTS=https://127.0.0.1:$APIPORT/api/v1/namespaces/written/configmaps
 
 store() { "$PEERS/bin/etcdctl" --endpoints "$(client_url "$1")" --dial-timeout 30s --command-timeout 30s "${@:2}"; }
-api() { curl -sm 60 --cacert "$RUN/pki/ca.crt" -H "Authorization: Bearer admintoken" -H "Content-Type: application/json" "$@"; }
 # create KIND COUNT: creates KIND-1 and so on, and saves them in $DIR/KIND.
 create() {
   local n
-  for n in $(seq "$2"); do api -f "$OBJECTS" -d "{\"metadata\":{\"name\":\"$1-$n\"},\"data\":{\"x\":\"$RANDOM\"}}"; done >"$DIR/$1"
+  for n in $(seq "$2"); do json_curl -f "$OBJECTS" -d "{\"metadata\":{\"name\":\"$1-$n\"},\"data\":{\"x\":\"$RANDOM\"}}"; done >"$DIR/$1"
 }
 summary() { jq -r '[.metadata | .name, .resourceVersion, .uid] + [.data.x] | join(" ")' "$@" | sort; }
 has_object() { [ -n "$(store "$1" get --consistency s --keys-only "/registry/configmaps/written/$2")" ]; }
@@ -60,7 +59,7 @@ start_standby
 kube up "$(client_url 4)"
 create new 30
 
-api "$OBJECTS?watch=true&timeoutSeconds=5&resourceVersion=$seen" >"$DIR/resumed"
+json_curl "$OBJECTS?watch=true&timeoutSeconds=5&resourceVersion=$seen" >"$DIR/resumed"
 if jq -se '.[0] | (.object // .).code == 410' "$DIR/resumed" >/dev/null; then
   say "the resumed watch is told to list again"
 elif [ "$(jq .object "$DIR/resumed" | summary)" != "$(summary "$DIR/new")" ]; then
@@ -69,7 +68,7 @@ fi
 # An API server that had outlived the site would resume its own watch.
 [[ $(timeout 60 "$PEERS/bin/etcdctl" --endpoints "$(client_url 4)" watch --prefix /registry/ --rev $((seen + 1)) 2>&1) == *compacted* ]] ||
   finding "a watch of the store resumes across the loss"
-api -f "$OBJECTS" | jq '.items[]' | summary | diff - <(summary "$DIR/kept" "$DIR/new") || finding "the list has other objects"
+json_curl -f "$OBJECTS" | jq '.items[]' | summary | diff - <(summary "$DIR/kept" "$DIR/new") || finding "the list has other objects"
 
 store 4 member add m5 --peer-urls "$(peer_url 5)" >/dev/null
 start_added 5 --name m5 --listen-peer-urls "$(peer_url 5)" --initial-advertise-peer-urls "$(peer_url 5)" \

@@ -15,7 +15,7 @@ PORT=${PORT:-24990} NODE_COUNT=50 PODS=100
 parse_options '--nodes=NODE_COUNT --pods=PODS' "$@"
 . scripts/tests/kube/common.sh
 CLIENT=http://127.0.0.1:$PORT MEMBER_LOG=$DIR/server.log
-start() { start_member "$PORT" "$@" || { finding "the server did not start"; exit 1; }; }
+start() { start_member "$PORT" "$@" || abort "the server did not start"; }
 revision() { status_field "$PORT" revision; }
 
 start "$PEERS/bin/etcd" --data-dir "$DIR/etcd"
@@ -26,7 +26,7 @@ count_caches
 
 say "migrating at revision $(revision)"
 "$SERVER" migrate --from "$CLIENT" --data-dir "$DIR/keelson" --at-once "${MEMBER_FLAGS[@]}" >"$DIR/moved" 2>&1 ||
-  { finding "migrate: $(tail -3 "$DIR/moved")"; exit 1; }
+  abort "migrate: $(tail -3 "$DIR/moved")"
 stopped=$(now_ms)
 took=$(grep -o 'cutover took [0-9]* ms' "$DIR/moved" | cut -d' ' -f3)
 stop_processes KILL "$MEMBER_PID"

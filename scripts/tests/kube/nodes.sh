@@ -47,7 +47,7 @@ add_image() {
   add_binary "$image/root" "$3" "/$1"
   tar -C "$image/root" -cf "$image/layer.tar" .
   jq -n --arg binary "/$1" --arg layer "sha256:$(sha256sum <"$image/layer.tar" | cut -d' ' -f1)" \
-    --arg architecture "$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')" \
+    --arg architecture "$(release_architecture)" \
     '{$architecture, os: "linux", config: {User: "10001:10001", Entrypoint: [$binary]}, rootfs: {type: "layers", diff_ids: [$layer]}}' >"$image/config.json"
   jq -n --arg name "registry.example.com/$1:$2" '[{Config: "config.json", RepoTags: [$name], Layers: ["layer.tar"]}]' >"$image/manifest.json"
   tar -C "$image" -cf "$image.tar" manifest.json config.json layer.tar
@@ -68,10 +68,6 @@ boot() {
 
 # power_off N: kills the node with all its pods, which close no connection.
 power_off() { ip link delete "node$1"; stop KILL "node$1"; }
-
-k() { kubectl --namespace ops "$@"; }
-# holds OBJECT CONDITION: the condition is a jq filter.
-holds() { k get "$1" -o json | jq -en "input | $2" >/dev/null; }
 
 daemon() { "${@:2}" >>"$DIR/$1.log" 2>&1 & PIDS[$1]=$!; } # NAME COMMAND...
 
@@ -107,14 +103,7 @@ gcc -static -o pause -xc - <<<$'#include <unistd.h>\nint main(void) { for (;;) p
 add_image pause 1 pause
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=api -addext "subjectAltName=IP:$CONTROL_PLANE" -keyout api.key -out api.crt 2>/dev/null
 echo admin,admin,1,system:masters >tokens.csv
-cat >kubeconfig <<END
-apiVersion: v1
-kind: Config
-clusters: [{name: test, cluster: {server: "https://$CONTROL_PLANE:23443", certificate-authority: api.crt}}]
-users: [{name: test, user: {token: admin}}]
-contexts: [{name: test, context: {cluster: test, user: test}}]
-current-context: test
-END
+print_kubeconfig "https://$CONTROL_PLANE:23443" api.crt admin >kubeconfig
 cat >admission.yaml <<END
 apiVersion: apiserver.config.k8s.io/v1
 kind: AdmissionConfiguration

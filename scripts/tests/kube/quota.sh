@@ -24,7 +24,6 @@ need "scripts/peers/etcd.sh builds it" "$PEERS/bin/etcdctl"
 . scripts/tests/kube/common.sh
 
 k() { kube k --request-timeout 20s "$@"; }
-abort() { finding "$*"; tell_findings; }
 alarm() { etcdctl_at "$PORT" alarm list | awk '/NOSPACE/ {found = 1} END {print found ? "active" : "cleared"}'; }
 has_space() { if [ "$(status_field "$PORT" dbSize)" -lt $((QUOTA * 9 / 10)) ]; then echo yes; else echo no; fi; }
 # Creates one more ConfigMap of 800 KB. The error, if any, is in $DIR/error.
@@ -69,7 +68,7 @@ check_leaders() {
 
 printf '{"apiVersion":"v1","kind":"ConfigMap","metadata":{"generateName":"filler-","labels":{"app":"filler"}},"data":{"x":"%s"}}' \
   "$(head -c 600000 /dev/urandom | base64 -w0)" >"$DIR/filler.json"
-MEMBER_LOG=$DIR/member.log start_member "$PORT" "$SERVER" --data-dir "$DIR/data" --quota-backend-bytes "$QUOTA" "${FLAGS[@]}"
+start_store --quota-backend-bytes "$QUOTA" "${FLAGS[@]}"
 kube up "http://127.0.0.1:$PORT" || abort "Kubernetes did not start"
 wait_for "leases held" 90 4 lease_count
 [ ! -s "$DIR/findings" ] || tell_findings

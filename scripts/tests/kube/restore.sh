@@ -18,10 +18,9 @@ need "scripts/peers/etcd.sh builds it" "$PEERS/bin/etcdctl"
 . scripts/tests/kube/common.sh
 OBJECTS=https://127.0.0.1:$APIPORT/api/v1/namespaces/written/configmaps
 
-api() { curl -sm 60 --cacert "$RUN/pki/ca.crt" -H "Authorization: Bearer admintoken" -H "Content-Type: application/json" "$@"; }
-create() { api -f "$OBJECTS" -d "{\"metadata\":{\"name\":\"$1\"}}" >/dev/null; }
+create() { json_curl -f "$OBJECTS" -d "{\"metadata\":{\"name\":\"$1\"}}" >/dev/null; }
 # Each prints the names and revisions of the objects.
-cached() { api -f "$OBJECTS?resourceVersion=0" | jq -r '.items[].metadata | "\(.name) \(.resourceVersion)"' | sort; }
+cached() { json_curl -f "$OBJECTS?resourceVersion=0" | jq -r '.items[].metadata | "\(.name) \(.resourceVersion)"' | sort; }
 stored() {
   etcdctl_at "$PORT" get --prefix /registry/configmaps/written/ -w json |
     jq -r '.kvs[] | "\(.key | @base64d | split("/")[-1]) \(.mod_revision)"' | sort
@@ -39,7 +38,7 @@ for n in $(seq 30); do create "lost-$n"; done
 kube k -n written delete configmap kept-1 >/dev/null
 kube k -n written label configmap kept-2 change=lost >/dev/null
 await "$APISERVER" is_cache_current
-seen=$(api -f "$OBJECTS" | jq -r .metadata.resourceVersion)
+seen=$(json_curl -f "$OBJECTS" | jq -r .metadata.resourceVersion)
 
 for n in 1 2 3; do kill_member $n; done
 stop_cluster
@@ -51,7 +50,7 @@ await "$APISERVER" create new
 await "$APISERVER" is_cache_current
 say "the cache has the store's $(stored | wc -l) objects"
 
-api "$OBJECTS?watch=true&timeoutSeconds=5&resourceVersion=$seen" | jq -se '.[0] | (.object // .).code == 410' >/dev/null ||
+json_curl "$OBJECTS?watch=true&timeoutSeconds=5&resourceVersion=$seen" | jq -se '.[0] | (.object // .).code == 410' >/dev/null ||
   finding "a watch from before the loss is not told to list again"
 kill -0 "$APISERVER" || finding "the API server has ended"
 tell_findings

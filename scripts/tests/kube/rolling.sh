@@ -24,39 +24,31 @@ if [ "$SCHEME" = https ]; then
   export APISERVER_EXTRA="--etcd-cafile=$DIR/tls/ca.crt --etcd-certfile=$DIR/tls/alice.crt --etcd-keyfile=$DIR/tls/alice.key"
 fi
 etcdctl() { "$PEERS/bin/etcdctl" --endpoints "${AT:-$ENDPOINTS}" --command-timeout 5s "$@" 2>/dev/null; }
-leader() { etcdctl endpoint status | leader_number; }
-has_leader() { [ -n "$(leader)" ]; }
 healthy() { etcdctl endpoint health | grep -c 'is healthy'; }
 # Whether all members have come as far as the one that is furthest, give or take a moment.
 in_step() { etcdctl endpoint status | awk -F', ' '{at = $12 + 0; if (!n++ || at < low) low = at; if (at > high) high = at} END {print (n == 3 && high - low < 200) ? "yes" : "no"}'; }
 
-start_cluster
-await "$CLUSTER_PID" has_leader
-start_kubernetes "$ENDPOINTS" "$NODE_COUNT"
-kube k create deployment scaled --image=none:1 --replicas=0 >/dev/null
+start_on_cluster "$NODE_COUNT"
 kube k create configmap written >/dev/null
-note_components
-count_caches
 
 write_on() { # a small write every 200 ms, tried once more if it fails
   local n=0 failed=0 slowest=0 began took
   while [ ! -e "$DIR/over" ]; do
-    n=$((n + 1)) began=$(date +%s%3N)
+    n=$((n + 1)) began=$(now_ms)
     if ! write "$n"; then
       failed=$((failed + 1))
       sleep 1
       write "$n" || finding "write $n failed twice, at $(date +%H:%M:%S)"
     fi
-    took=$(($(date +%s%3N) - began))
+    took=$(($(now_ms) - began))
     [ $took -le $slowest ] || slowest=$took
     sleep 0.2
   done
   echo "$n writes, $failed tried again, the slowest took $slowest ms" >"$DIR/writes"
 }
 write() {
-  [ "$(curl -sm 10 -o /dev/null -w '%{http_code}' --cacert "$RUN/pki/ca.crt" -H 'Authorization: Bearer admintoken' -X PATCH \
-    -H 'Content-Type: application/merge-patch+json' -d "{\"data\":{\"n\":\"$1\"}}" \
-    "https://127.0.0.1:$APIPORT/api/v1/namespaces/default/configmaps/written")" = 200 ]
+  [ "$(admin_curl -m 10 -o /dev/null -w '%{http_code}' -X PATCH -H 'Content-Type: application/merge-patch+json' \
+    -d "{\"data\":{\"n\":\"$1\"}}" "https://127.0.0.1:$APIPORT/api/v1/namespaces/default/configmaps/written")" = 200 ]
 }
 scale_to_and_fro "$PODS" &
 SCALING=$!
@@ -83,11 +75,11 @@ restart() { # N: as docs/operate/cluster.md says
   wait_for "m$1 restarted, members healthy" 60 3 healthy
   wait_for "members in step" 60 yes in_step
 }
-last=$(leader)
+last=$(leader_number)
 for n in 1 2 3; do [ "$n" = "$last" ] || restart "$n"; done
 restart "$last"
 
-dead=$(($(leader) % 3 + 1))
+dead=$(($(leader_number) % 3 + 1))
 kill_member "$dead"
 rm -rf "${DIR:?}/m$dead"/*
 say "m$dead is dead, and so is its disk"

@@ -21,18 +21,8 @@ parse_options '--minutes=MINUTES --every=EVERY --nodes=NODE_COUNT --pods=PODS --
 [ "$GROUP_COUNT" = 1 ] || FLAGS+=(--raft-groups "$GROUP_COUNT")
 . scripts/tests/kube/common.sh
 ENDPOINTS=$(client_urls)
-etcdctl() { "$PEERS/bin/etcdctl" --endpoints "$ENDPOINTS" --command-timeout 2s "$@"; }
 
-# The number of the member that leads; nothing if none is known.
-leader() { etcdctl endpoint status 2>/dev/null | leader_number; }
-has_leader() { [ -n "$(leader)" ]; }
-
-start_cluster
-await "$CLUSTER_PID" has_leader
-start_kubernetes "$ENDPOINTS" "$NODE_COUNT"
-kube k create deployment scaled --image=none:1 --replicas=0 >/dev/null
-note_components
-count_caches
+start_on_cluster "$NODE_COUNT"
 # What was asked before the apiserver was ready failed too.
 FAILED=$(metric apiserver_request_total 'code="5')
 
@@ -65,7 +55,7 @@ UNTIL=$((SECONDS + MINUTES * 60))
 while [ $SECONDS -lt $UNTIL ]; do
   [ "$EVERY" -gt 0 ] || { sleep 1; continue; }
   sleep $((EVERY - 3))
-  n=$(leader)
+  n=$(leader_number)
   [ -n "$n" ] || { finding "no leader at $(date +%H:%M:%S)"; continue; }
   kill_member "$n"
   KILLS=$((KILLS + 1))

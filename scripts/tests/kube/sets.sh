@@ -64,8 +64,8 @@ kube components
 kube k create namespace large >/dev/null
 printf '{"metadata":{"generateName":"large-"},"data":{"x":"%s"}}' "$(head -c 375000 /dev/urandom | base64 -w0)" >"$DIR/large.json"
 for _ in $(seq $OBJECTS); do
-  curl -fsSm 60 -o /dev/null --cacert "$RUN/pki/ca.crt" -H "Authorization: Bearer admintoken" -H "Content-Type: application/json" \
-    --data-binary "@$DIR/large.json" "https://127.0.0.1:$APIPORT/api/v1/namespaces/large/configmaps" || abort "a ConfigMap was not created"
+  json_curl -fS -o /dev/null --data-binary "@$DIR/large.json" "https://127.0.0.1:$APIPORT/api/v1/namespaces/large/configmaps" ||
+    abort "a ConfigMap was not created"
 done
 start_watch "https://127.0.0.1:$APIPORT/api/v1/namespaces/default/pods?watch=1"
 CHILDREN+=("$WATCH")
@@ -97,7 +97,7 @@ for resource in "${MOVED[@]}"; do
     ranges move "/registry/$resource/" --to "$group"; } >/dev/null 2>"$DIR/move.log" || abort "$resource: $(cat "$DIR/move.log")"
 done
 wait_for "a move is under way" "$TIMEOUT" true has_moved_keys
-leader=$(store endpoint status | leader_number)
+leader=$(leader_number 60)
 kill_member "$leader"
 say "killed member $leader, the home leader"
 wait_for "the move is still under way" "$TIMEOUT" true has_moved_keys
@@ -125,9 +125,7 @@ kube k scale deployment scaled --replicas=$((PODS + 1)) >/dev/null
 wait_for "pods in the store" "$TIMEOUT" $((PODS + 1)) stored_pods
 wait_for "pods that the watch knows" 30 $((PODS + 1)) watched_pods
 check_watch pods
-for component in kube-apiserver kube-controller-manager; do
-  kill -0 "$(cat "$RUN/$component.pid")" 2>/dev/null || finding "$component has ended: $(tail -1 "$RUN/$component.log" | cut -c1-300)"
-done
+check_running kube-apiserver kube-controller-manager
 find_lists
 echo "in $SECONDS s: $(wc -l <"$DIR/watch") pod events, $(metric_sum keelson_set_moved_slices_total '' 1) slices moved"
 cat "$DIR/lists"

@@ -24,7 +24,6 @@ RESOURCES=deployments,replicasets,pods,secrets,configmaps,services,endpointslice
 
 keelson() { "$SERVER" "$@" --endpoints "$(client_url 1)"; }
 create() { kube k create "$@" >/dev/null; }
-is_running() { kill -0 "$(cat "$RUN/$1.pid")" 2>/dev/null; }
 # Starts kube-controller-manager again whenever it exits, as a kubelet would.
 supervise() {
   until [ -e "$DIR/over" ]; do
@@ -137,7 +136,7 @@ EOF
 }
 job_pods() { kube k -n shop get pods -l job-name=once -o name; }
 
-MEMBER_LOG=$DIR/member.log start_member "$PORT" "$SERVER" --data-dir "$DIR/data"
+start_store
 kube up "$(client_url 1)"
 define Widget Namespaced
 define Tenant Cluster

@@ -30,8 +30,8 @@ APISERVER_ONLY=1
 . scripts/tests/kube/common.sh
 export KWOK=off
 
-MEMBER_LOG=$DIR/member.log start_member "$PORT" "$SERVER" --data-dir "$DIR/data"
-APISERVER_ONLY='' kube up "http://127.0.0.1:$PORT" || { finding "Kubernetes did not start"; tell_findings; }
+start_store
+APISERVER_ONLY='' kube up "http://127.0.0.1:$PORT" || abort "Kubernetes did not start"
 python3 scripts/tests/kube/values.py drive "$APIPORT" "$RUN/pki/ca.crt" "$NODES" "$DURATION" || finding "the workloads did not run"
 kube down
 python3 scripts/tests/kube/values.py record "$PEERS/bin/etcdctl" "$PORT" "$FILE" || finding "the history was not recorded"

@@ -1,14 +1,17 @@
 # shellcheck shell=bash
-# What the scenarios of e2e.sh use: assertions, objects to create, and queries of the cluster, the audit log and the operator.
+# What the operator's tests share: assertions, objects to create, and queries of the cluster, the audit log and the operator.
 
 # shellcheck source=scripts/tests/kube/common.sh
 . "$(dirname "${BASH_SOURCE[0]}")/../kube/common.sh"
+OPERATOR=$(realpath -m "${OPERATOR:-${CARGO_TARGET_DIR:-target}/debug/keelson-operator}")
+need "cargo build -p operator" "$OPERATOR"
+need "install it" curl jq openssl
 API=https://127.0.0.1:$APIPORT
 OPS=apis/ops.keelson.dev/v1alpha1
 
 k() { kube k -n "$SCENARIO" "$@"; }
 # api PATH CURL_FLAG...: much cheaper than kubectl, for what is polled.
-api() { curl -sS -m 120 --cacert "$RUN/pki/ca.crt" -H "Authorization: Bearer admintoken" "${@:2}" "$API/$1"; }
+api() { admin_curl -S -m 120 "${@:2}" "$API/$1"; }
 # get PATH JQ_FILTER
 get() { api "$1" | jq -rc "$2"; }
 
@@ -49,7 +52,12 @@ stop_background() {
   pid=$(cat "$DIR/$1.pid" 2>/dev/null) || return 0
   rm -f "$DIR/$1.pid"
   kill "-${2:-KILL}" "$pid" 2>/dev/null || return 0
-  while grep -qs '^State:[[:space:]]*[^Z[:space:]]' "/proc/$pid"/task/*/status; do sleep 0.05; done
+  while is_alive "$pid"; do sleep 0.05; done
+}
+end_servers() {
+  local file
+  for file in "$DIR"/*.pid; do stop_background "$(basename "$file" .pid)"; done
+  stop_processes KILL "${MEMBER_PID:-}"
 }
 
 replica_pid() { cat "$DIR/replica-$1.pid"; }
@@ -68,6 +76,11 @@ leader() {
 has_leader() { [ -n "$(leader)" ] && echo yes; }
 
 # Objects
+
+install_crds() {
+  k apply --server-side -f "$ROOT/charts/keelson-operator/crds" >/dev/null
+  k wait --for condition=established --timeout=60s crd --all >/dev/null
+}
 
 # nodes COUNT [LABELS [POOL]]: POOL-1 and so on, each with a foreign taint that must survive. Waits until they are ready.
 nodes() {

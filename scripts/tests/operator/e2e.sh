@@ -21,10 +21,8 @@ for name in NODES KILLS PREEMPTIBLE IDLE; do [[ ${!name} =~ ^(0|[1-9][0-9]*)$ ]]
 for name in "${SELECTED[@]}"; do
   [[ $name != */* && -f scripts/tests/operator/scenarios/$name.sh ]] || reject "unknown scenario $name; see --help"
 done
-OPERATOR=$(realpath -m "${OPERATOR:-${CARGO_TARGET_DIR:-target}/debug/keelson-operator}")
-need "cargo build -p operator" "$OPERATOR"
 need "scripts/peers/helm.sh builds it" "$PEERS/bin/helm"
-need "install it" curl jq openssl python3
+need "install it" python3
 # shellcheck source=scripts/tests/operator/common.sh
 . scripts/tests/operator/common.sh
 # shellcheck source=scripts/tests/operator/runner.sh

@@ -13,10 +13,8 @@ set -euo pipefail
 cd "$ROOT"
 [[ $# = 0 || $* = --inside ]] || usage
 MOTO=${MOTO:-$PEERS/moto}
-OPERATOR=$(realpath -m "${OPERATOR:-${CARGO_TARGET_DIR:-target}/debug/keelson-operator}")
-need "cargo build -p operator" "$OPERATOR"
 need "scripts/tests/run operator/ec2 installs it" "$MOTO/bin/moto_server"
-need "install it" curl jq openssl unshare ip
+need "install it" unshare ip
 if [ $# = 0 ]; then
   unshare --net true || reject "cannot create a network namespace: run as root"
   exec unshare --net "$SCRIPT_PATH" --inside
@@ -28,11 +26,6 @@ export PORT=24010 APIPORT=24020 APISERVER_ONLY=1
 SCENARIO=ec2 ENDPOINT=http://127.0.0.1:24030
 # shellcheck source=scripts/tests/operator/common.sh
 . scripts/tests/operator/common.sh
-end_servers() {
-  stop_background operator
-  stop_background moto
-  stop_processes KILL "${MEMBER_PID:-}"
-}
 
 # No process sees the caller's AWS variables or files.
 CLEAN=(env -i HOME="$DIR" AWS_EC2_METADATA_DISABLED=true AWS_DEFAULT_REGION=eu-west-1)
@@ -82,10 +75,9 @@ terminates() {
 }
 
 background moto "${CLEAN[@]}" MOTO_ENABLE_RECORDING=true MOTO_RECORDER_FILEPATH="$DIR/requests" "$MOTO/bin/moto_server" -H 127.0.0.1 -p 24030
-MEMBER_LOG=$DIR/store.log start_member "$PORT" "$SERVER" --data-dir "$DIR/data"
+start_store
 kube up "http://127.0.0.1:$PORT"
-k apply --server-side -f "$ROOT/charts/keelson-operator/crds" >/dev/null
-k wait --for condition=established --timeout=60s crd --all >/dev/null
+install_crds
 await "$(cat "$DIR/moto.pid")" curl -fsm5 "$ENDPOINT/moto-api/"
 
 image=$(aws ec2 describe_images '{}' '.Images[0].ImageId')

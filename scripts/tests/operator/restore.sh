@@ -13,20 +13,12 @@ set -euo pipefail
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 [ $# = 0 ] || usage
-OPERATOR=$(realpath -m "${OPERATOR:-${CARGO_TARGET_DIR:-target}/debug/keelson-operator}")
-need "cargo build -p operator" "$OPERATOR"
 need "scripts/peers/etcd.sh builds it" "$PEERS/bin/etcdctl"
-need "install it" curl jq openssl
 export PORT=${PORT:-24040} APIPORT=${APIPORT:-24050} APISERVER_ONLY=1
 SCENARIO=restore STORE=http://127.0.0.1:$PORT
 # shellcheck source=scripts/tests/operator/common.sh
 . scripts/tests/operator/common.sh
-end_servers() {
-  stop_background operator
-  stop_processes KILL "${MEMBER_PID:-}"
-}
 
-start_store() { MEMBER_LOG=$DIR/store.log start_member "$PORT" "$SERVER" --data-dir "$DIR/data"; }
 # write_until REVISION
 write_until() {
   while [ "$(status_field "$PORT" revision)" -lt "$1" ]; do
@@ -70,8 +62,7 @@ start_store
 APISERVER_EXTRA=--watch-cache=false kube up "$STORE"
 k create namespace restore >/dev/null
 k create serviceaccount default >/dev/null
-k apply --server-side -f "$ROOT/charts/keelson-operator/crds" >/dev/null
-k wait --for condition=established --timeout=60s crd --all >/dev/null
+install_crds
 policy "budget: {maxUnavailable: 9, maxPerZone: 9}, drain: {unmanaged: Evict}"
 echo "maxUnavailable: 100%" >"$DIR/settings"
 background operator env KUBECONFIG="$RUN/pki/admin.kubeconfig" "$OPERATOR" run --name test --config "$DIR/settings" \

@@ -7,22 +7,15 @@ SCENARIO=default
 export ENDED=$DIR/ended
 export TEST_PROVIDER="{exec: {command: ['$ROOT/scripts/tests/operator/provider.sh', '$DIR', '$API']}}"
 
-end_servers() {
-  local file
-  for file in "$DIR"/*.pid; do stop_background "$(basename "$file" .pid)"; done
-  stop_processes KILL "${MEMBER_PID:-}"
-}
-
 start_control_plane() {
   touch "$ENDED" "$DIR/findings" "$DIR/results" "$DIR/pdb-violations"
-  MEMBER_LOG=$DIR/store.log start_member "$PORT" "$SERVER" --data-dir "$DIR/data"
+  start_store
   cp scripts/tests/operator/{audit,kwok}.yaml "$DIR"
   export APISERVER_EXTRA="--audit-policy-file=$DIR/audit.yaml --audit-log-path=$DIR/audit.log --audit-log-maxsize=1000"
   export KWOK_EXTRA="--config=$DIR/kwok.yaml --cidr=10.128.0.0/16"
-  kube up "http://127.0.0.1:$PORT" || { finding "Kubernetes did not come up"; exit 1; }
+  kube up "http://127.0.0.1:$PORT" || abort "Kubernetes did not come up"
   k create namespace ops >/dev/null
-  k apply --server-side -f "$ROOT/charts/keelson-operator/crds" >/dev/null
-  k wait --for condition=established --timeout=60s crd --all >/dev/null
+  install_crds
   background poll poll
 }
 
@@ -36,14 +29,7 @@ install_chart() {
   k -n ops scale deployment keelson-operator --replicas=0 >/dev/null
   k -n ops get configmap keelson-operator -o 'jsonpath={.data.config\.yaml}' >"$DIR/settings"
   token=$(k -n ops create token keelson-operator --duration=4h)
-  cat >"$DIR/kubeconfig" <<T
-apiVersion: v1
-kind: Config
-clusters: [{name: c, cluster: {server: "$API", certificate-authority: "$RUN/pki/ca.crt"}}]
-users: [{name: u, user: {token: "$token"}}]
-contexts: [{name: x, context: {cluster: c, user: u, namespace: ops}}]
-current-context: x
-T
+  print_kubeconfig "$API" "$RUN/pki/ca.crt" "$token" ops >"$DIR/kubeconfig"
 }
 
 # stage VALUES LANE...: installs the chart with these values and runs the lanes concurrently. A lane is a list of scenarios.

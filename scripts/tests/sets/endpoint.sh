@@ -32,8 +32,7 @@ run() {
   local n slices
   BOUNDARIES=("${@:2}")
   FLAGS=(--replication-factor 3 --raft-boundaries "$(tr ' ' , <<<"${BOUNDARIES[*]}")" --quota-backend-bytes 16GiB "${EXTRA[@]}")
-  start_cluster
-  for n in {4..9}; do await "$CLUSTER_PID" grep -q 'ready to serve client requests' "$DIR/m$n.log" || abort "member $n did not start"; done
+  start_cluster 9 || abort "a member did not start"
   move_for_ever &
   HELPERS=($!)
   say "profile $1"

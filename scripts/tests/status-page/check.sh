@@ -28,8 +28,7 @@ start_cluster
 "$LOAD" kubemix --endpoint "$(client_url 1)" --nodes "$NODES" --reads 5 --values random --seconds $((LOAD_SECONDS + 600)) >"$DIR/kubemix.log" 2>&1 &
 HELPERS+=($!)
 # It starts by deleting /registry/, and watches once it has written its objects.
-has_watchers() { [ "$(metric_sum etcd_debugging_mvcc_watcher_total '' 1)" -gt 0 ]; }
-await "${HELPERS[0]}" has_watchers || abort "kubemix ended: $(cat "$DIR/kubemix.log")"
+await "${HELPERS[0]}" has_watchers 1 1 || abort "kubemix ended: $(cat "$DIR/kubemix.log")"
 
 "$PYTHON" -B scripts/tests/status-page/drive.py --server "$SERVER" --chromium "$(type -P "$CHROMIUM")" --port "$PORT" \
   --third-pid "$(pid_of 3)" --load-seconds "$LOAD_SECONDS" --screenshots "${SCREENSHOTS:-$DIR/screenshots}" || finding "a check failed"

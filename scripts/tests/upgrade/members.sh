@@ -11,7 +11,6 @@ WRITES=${WRITES:-30} PATIENCE=${PATIENCE:-120}
 . "$(dirname "$(realpath "$0")")/../../lib.sh"
 TARGET=${CARGO_TARGET_DIR:-$ROOT/target}
 
-fail() { echo "FAILED: $*" >&2; exit 1; }
 for tool in curl jq; do command -v "$tool" >/dev/null || fail "$tool is not installed"; done
 [ -n "${OLD:-}" ] || OLD=$(build_release "$RELEASE")
 if [ -z "${NEW:-}" ]; then
@@ -31,10 +30,8 @@ finish() {
 trap finish EXIT
 trap 'exit 130' INT TERM
 
-client() { echo "http://127.0.0.1:$((PORT + 10 * ($1 - 1)))"; }
-peer() { echo "http://127.0.0.1:$((PORT + 10 * ($1 - 1) + 1))"; }
-get() { curl -sf --noproxy '*' -m 10 "$(client "$1")$2"; }
-post() { curl -sf --noproxy '*' -m 10 "$(client "$1")/v3/$2" -d "$3"; }
+get() { curl -sf --noproxy '*' -m 10 "$(client_url "$1")$2"; }
+post() { curl -sf --noproxy '*' -m 10 "$(client_url "$1")/v3/$2" -d "$3"; }
 await() { # WHAT COMMAND...
   local deadline=$((SECONDS + PATIENCE))
   until "${@:2}" >/dev/null; do
@@ -45,11 +42,11 @@ await() { # WHAT COMMAND...
 
 start() { # MEMBER BINARY HOLD
   local n cluster='' flags=("$LAYOUT_FLAG" --raft-boundaries "h,p")
-  for n in "${VOTERS[@]}"; do cluster+="${cluster:+,}m$n=$(peer "$n")"; done
-  if [ "$1" = 7 ]; then cluster+=",m7=$(peer 7)" flags=(--initial-cluster-state existing); fi
+  for n in "${VOTERS[@]}"; do cluster+="${cluster:+,}m$n=$(peer_url "$n")"; done
+  if [ "$1" = 7 ]; then cluster+=",m7=$(peer_url 7)" flags=(--initial-cluster-state existing); fi
   KEELSON_MAX_CLUSTER_VERSION=$3 "$2" --name "m$1" --data-dir "$DIR/m$1" --initial-cluster "$cluster" \
-    --listen-client-urls "$(client "$1")" --advertise-client-urls "$(client "$1")" \
-    --listen-peer-urls "$(peer "$1")" --initial-advertise-peer-urls "$(peer "$1")" \
+    --listen-client-urls "$(client_url "$1")" --advertise-client-urls "$(client_url "$1")" \
+    --listen-peer-urls "$(peer_url "$1")" --initial-advertise-peer-urls "$(peer_url "$1")" \
     --strict-reconfig-check=false --memtable-bytes 1048576 --log-segment-bytes 1048576 "${flags[@]}" >>"$DIR/m$1.log" 2>&1 &
   MEMBERS[$1]=$!
 }
@@ -81,8 +78,7 @@ write() { # WRITER: puts, and transactions over two groups, through each member 
     for key in "${keys[@]}"; do echo "$key $key ${BASH_REMATCH[1]}" >>"$DIR/acknowledged"; done
   done
 }
-has_acknowledged() { [ "$(wc -l <"$DIR/acknowledged")" -ge "$1" ]; }
-progress() { await "writes to be acknowledged" has_acknowledged $(($(wc -l <"$DIR/acknowledged") + WRITES)); }
+progress() { await "writes to be acknowledged" has_lines "$DIR/acknowledged" $(($(wc -l <"$DIR/acknowledged") + WRITES)); }
 
 read_all() { post "$1" kv/range '{"key":"AA==","range_end":"AA=="}' >"$DIR/range"; }
 verify() { # WHEN: every member has every acknowledged key, with its value and revision
@@ -102,11 +98,11 @@ all_at() { for member in "${VOTERS[@]}"; do await "cluster version $1 on member 
 add_learner() {
   rm -rf "$DIR/m7"
   if has_sets; then
-    admin sets add-member 1 "m7=$(peer 7)" --learner >/dev/null || fail "the learner was not added"
+    admin sets add-member 1 "m7=$(peer_url 7)" --learner >/dev/null || fail "the learner was not added"
     LEARNER=$(post 1 cluster/member/list '{"linearizable":true}' | jq -r '.members[] | select(.isLearner).ID')
     return
   fi
-  LEARNER=$(post 1 cluster/member/add "{\"peerURLs\":[\"$(peer 7)\"],\"isLearner\":true}" | jq -r .member.ID) ||
+  LEARNER=$(post 1 cluster/member/add "{\"peerURLs\":[\"$(peer_url 7)\"],\"isLearner\":true}" | jq -r .member.ID) ||
     fail "the learner was not added"
 }
 remove_learner() {
@@ -128,7 +124,7 @@ last_revision() { awk '$3 > last { last = $3 } END { print last }' "$1"; }
 range_at() { echo "{\"key\":\"AA==\",\"range_end\":\"AA==\",\"revision\":$1,\"serializable\":true}"; }
 read_at() { post "$1" kv/range "$(range_at "$2")" | jq -ce '.kvs[]' >"$DIR/m$1.keys"; } # MEMBER REVISION
 has_compacted() { # MEMBER REVISION
-  [[ $(curl -s --noproxy '*' -m 10 "$(client "$1")/v3/kv/range" -d "$(range_at $(($2 - 1)))") = *"has been compacted"* ]]
+  [[ $(curl -s --noproxy '*' -m 10 "$(client_url "$1")/v3/kv/range" -d "$(range_at $(($2 - 1)))") = *"has been compacted"* ]]
 }
 has_ended() { ! kill -0 "$1" 2>/dev/null; }
 

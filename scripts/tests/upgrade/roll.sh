@@ -108,7 +108,7 @@ for LAYOUT in $LAYOUTS; do
   all_at "$OLD_VERSION"
   verify "upgraded, held at version $OLD_VERSION"
   join_learner "an old learner of new members" "$OLD" "$OLD_VERSION"
-  "$NEW" versions --endpoints "$(client 1)" | sed 's/^/    /'
+  "$NEW" versions --endpoints "$(client_url 1)" | sed 's/^/    /'
   remove_learner
   if has_sets; then old_restores_backup; fi
   roll "$OLD" "$OLD_VERSION"
@@ -117,7 +117,7 @@ for LAYOUT in $LAYOUTS; do
 
   roll "$NEW" "$OLD_VERSION"
   roll "$NEW" 0
-  newest=$("$NEW" versions --json --endpoints "$(client 1)" | jq '.members[0].newest_cluster_version')
+  newest=$("$NEW" versions --json --endpoints "$(client_url 1)" | jq '.members[0].newest_cluster_version')
   all_at "$newest"
   verify "at version $newest without a hold"
   join_learner "a new learner at version $newest" "$NEW" 0
@@ -151,7 +151,7 @@ done
 if is_at 1 9 >/dev/null; then
   echo "  it has won the election, and raised the version"
 else
-  curl -s --noproxy '*' -m 10 "$(client 1)/readyz" | grep -o "cluster version is below 9" | sed 's/^/  /' || fail "member 1 does not say that it waits"
+  curl -s --noproxy '*' -m 10 "$(client_url 1)/readyz" | grep -o "cluster version is below 9" | sed 's/^/  /' || fail "member 1 does not say that it waits"
 fi
 start 3 "$OLD" 0
 ready 1

@@ -8,7 +8,7 @@ LEASED_KEYS=(YWwv a2wv emwv)
 # kq/
 QUOTA_PREFIX=a3Ev
 
-admin() { "${ADMIN:-$NEW}" "$@" --endpoints "$(client 1)"; }
+admin() { "${ADMIN:-$NEW}" "$@" --endpoints "$(client_url 1)"; }
 
 start_sets_load() {
   local key
@@ -51,12 +51,12 @@ verify_sets() { # WHEN: after `verify` has written the files expected and range
   await "the watch to deliver every acknowledged write" has_watched
   for member in 1 4; do
     await "member $member to renew the lease" renews "$member"
-    response=$(curl -s --noproxy '*' -m 10 "$(client "$member")/v3/kv/put" -d "{\"key\":\"${QUOTA_PREFIX}BBBB\"}")
+    response=$(curl -s --noproxy '*' -m 10 "$(client_url "$member")/v3/kv/put" -d "{\"key\":\"${QUOTA_PREFIX}BBBB\"}")
     [[ $response = *"space exceeded"* ]] || fail "$1: member $member did not enforce the quota: $response"
   done
 }
 old_restores_backup() {
-  "$NEW" backup --to "$DIR/backup" --endpoints "$(client 1),$(client 4)" >/dev/null || fail "the backup failed"
+  "$NEW" backup --to "$DIR/backup" --endpoints "$(client_url 1),$(client_url 4)" >/dev/null || fail "the backup failed"
   "$OLD" restore --from "$DIR/backup" --data-dir "$DIR/restored" >/dev/null || fail "the old binary cannot restore a backup made under the hold"
 }
 

@@ -70,7 +70,7 @@ for LAYOUT in $LAYOUTS; do
   start 7 "$NEW" 0
   await "the learner to finish its copy" has_learned
   if has_sets; then finish_move; fi
-  all_at "$("$NEW" versions --json --endpoints "$(client 1)" | jq '.members[0].newest_cluster_version')"
+  all_at "$("$NEW" versions --json --endpoints "$(client_url 1)" | jq '.members[0].newest_cluster_version')"
   remove_learner
   progress
   end_layout "upgraded from cluster version $HOLD"
