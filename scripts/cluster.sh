@@ -19,7 +19,6 @@
 # With --apart each member has a network of its own and is at 10.77.0.N, so that links can be cut: what 1 says to 2 is lost after
 # `nsenter --net=/proc/$(cat DIR/m1.net)/ns/net ip route add blackhole 10.77.0.2`. To be called below `unshare -n`.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/lib.sh"
 cd "$ROOT"
 MEMBERS=3 DIR='' PORT=23790 BIN='' START='' APART='' STATUS='' SCHEME=http FLAGS=()

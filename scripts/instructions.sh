@@ -6,7 +6,6 @@
 #
 # Needs valgrind, jq, and `cargo install --version 0.20.0 gungraun-runner`. The same on a busy machine; another compiler counts otherwise.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/lib.sh"
 cd "$ROOT"
 file=benches/instructions.txt

@@ -11,7 +11,6 @@
 # --profile turns on profile-guided optimization with a file from scripts/release/profile.sh. The same bytes then need the same file too,
 # so it is copied to the folder. Releases are built with one.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/lib.sh"
 cd "$ROOT"
 OUT=target/release-files URL=http://127.0.0.1:8000 TARGET='' PROFILE='' NAMES=()

@@ -20,7 +20,6 @@ if [ -n "${BUILD_TIMES:-}" ]; then
   exit
 fi
 
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [[ $# -gt 0 && $1 != -* ]] || usage
 cd "$ROOT"

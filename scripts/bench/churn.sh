@@ -10,7 +10,6 @@
 # env: BIN (default target/release) has keelson and keelson-load, PEERS (default ~/.cache/keelson-peers) bin/etcdctl;
 # DATA (default a new folder under TMPDIR) is the data directory, removed at the end.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 cd "$ROOT"
 : "${BIN:=target/release}" "${DATA:=$(mktemp -d)/data}"

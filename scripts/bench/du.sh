@@ -8,7 +8,6 @@
 # runs of `du` must take at most --max-ms, and each row must agree with `du --exact`. Exits 1 otherwise. Needs about 400 bytes of disk a key.
 # env: SERVER (default target/release/keelson), LOAD (target/release/keelson-load), PORT=21390, TMPDIR.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 cd "$ROOT"
 : "${SERVER:=target/release/keelson}" "${LOAD:=target/release/keelson-load}" "${PORT:=21390}"

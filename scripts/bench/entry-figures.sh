@@ -9,7 +9,6 @@
 # Exits 1 if a request fails, or if a line has more messages than its limit.
 # env: SERVER (default target/release/keelson), LOAD (target/release/keelson-load), PORT=25590, TMPDIR, KEEP=1 keeps logs and data.
 set -euo pipefail
-# shellcheck source=scripts/tests/groups/common.sh
 . "$(dirname "$0")/../tests/groups/common.sh"
 cd "$ROOT"
 PORT=${PORT:-25590}

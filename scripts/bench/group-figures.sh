@@ -11,7 +11,6 @@
 # groups; syncs and peer messages of all members.
 # env: SERVER (default target/release/keelson), LOAD (target/release/keelson-load), PORT=25190, TMPDIR.
 set -euo pipefail
-# shellcheck source=scripts/tests/groups/common.sh
 . "$(dirname "$0")/../tests/groups/common.sh"
 cd "$ROOT"
 GROUP_COUNT=3 ROUNDS='' PUTS='' QUICK=''

@@ -30,9 +30,7 @@
 # env: PEERS (default ~/.cache/keelson-peers) has bin/etcdctl; PORT (default random) is the first of 40 ports; TMPDIR has room for six
 # times the values, or ten in join-under-load.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
-# shellcheck source=scripts/bench/large-store-volume.sh
 . "$ROOT/scripts/bench/large-store-volume.sh"
 cd "$ROOT"
 : "${PORT:=$(random_port)}"

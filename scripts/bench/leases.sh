@@ -8,7 +8,6 @@
 # env: PEERS (default ~/.cache/keelson-peers) has bin/etcdctl, SERVER (default target/release/keelson), LOAD
 # (target/release/keelson-load), ROUNDS=5, PORT=24990, TMPDIR.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 cd "$ROOT"
 [ $# -gt 0 ] || set -- 100000 1000000

@@ -7,7 +7,6 @@
 # Prints the medians of its p50 and p99 over interleaved rounds. Fails if one of its puts does.
 # env: PEERS (default ~/.cache/keelson-peers) has bin/etcd, LOAD (default target/release/keelson-load), ROUNDS=3, PORT=24970, TMPDIR.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 cd "$ROOT"
 [ $# -gt 0 ] || set -- "$PEERS/bin/etcd" target/release/keelson

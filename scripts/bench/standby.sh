@@ -6,9 +6,7 @@
 # Samples keelson_standby_lag_seconds four times a second. Exits 1 if the lag reaches a second, or the voters miss the rate by over 2 %.
 # env: SERVER (default target/release/keelson), LOAD (default target/release/keelson-load), PORT (default random) is the first of 50 ports.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
-# shellcheck source=scripts/tests/standby.sh
 . "$ROOT/scripts/tests/standby.sh"
 : "${SERVER:=$ROOT/target/release/keelson}" "${LOAD:=$ROOT/target/release/keelson-load}" "${PORT:=$(random_port)}"
 rate=5000 seconds=30 ROUND_TRIP_MS=60 FLAGS=()

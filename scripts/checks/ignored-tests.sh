@@ -2,7 +2,6 @@
 # Checks that every #[ignore] test has a runner: a script in scripts/tests that passes --ignored and names the test in full.
 # Tests that a macro generates are named by their module.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 cd "$ROOT"
 

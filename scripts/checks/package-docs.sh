@@ -5,7 +5,6 @@
 #
 # The package must be of this checkout's dependencies. Needs no root. try-install.sh runs this.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [[ $# = 1 && $1 != -* ]] || usage
 need "install dpkg, binutils and Rust" dpkg-deb readelf cargo

@@ -2,7 +2,6 @@
 # Tests that scripts/tests/run lists every system test and reports outcomes correctly.
 # Also tests the checks of etcd's verdicts and of ignored tests, and that cluster.sh ends with its members.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 cd "$ROOT"
 work=$(mktemp -d)

@@ -1,7 +1,6 @@
 # shellcheck shell=bash
 # The checks besides the tests. .ci/run runs all of them, and scripts/check those that a change affects. Source it in the repository's root.
 
-# shellcheck source=scripts/lib.sh
 . scripts/lib.sh
 
 # use_tools TOOL...: puts them in PATH, or ends the script.

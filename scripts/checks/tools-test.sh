@@ -3,7 +3,6 @@
 #
 #   scripts/checks/tools-test.sh TOOL...        all tools of .ci/run
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [ $# -gt 0 ] || usage
 real=$("$ROOT/scripts/checks/tools.sh" "$@")

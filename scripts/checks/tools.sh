@@ -8,7 +8,6 @@
 # conda-forge has no promtool, so it is unpacked from the distribution's package with apt. So is etcdctl without micromamba; 3.4 is enough.
 # env: KEELSON_TOOLS (default target/tools) receives the installations.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 declare -A SERIES=([cargo-deny]=0.19 [shellcheck]=0.11 [ruff]=0.16 [mypy]=2.3 [helm]=4 [promtool]=2 [etcdctl]=3)
 [ $# -gt 0 ] || usage

@@ -3,7 +3,6 @@
 # usage: etcd.sh [VERSION]        default 3.7.3; binaries in $PEERS/bin, the suite is $PEERS/etcd/common.test
 # The suite's own cases are NoTLS (one member) and two with TLS (three members). One is added: Three, three members without TLS.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [[ ${1:-} != -* ]] || usage
 V=${1:-3.7.3}; M=$PEERS/etcd/$V; mkdir -p "$M/cmd/etcd" "$PEERS/bin"; cd "$M"

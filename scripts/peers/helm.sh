@@ -2,7 +2,6 @@
 # Builds helm from Go modules: `helm template`, `helm lint`, `helm install --dry-run=server`. No charts are fetched.
 # usage: helm.sh [VERSION]        default 4.3.2; binary in $PEERS/bin; some three minutes
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [[ ${1:-} != -* ]] || usage
 V=${1:-4.3.2}; M=$PEERS/helm/$V; mkdir -p "$M" "$PEERS/bin"; cd "$M"

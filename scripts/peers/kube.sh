@@ -3,7 +3,6 @@
 # module proxy alone: no git checkout, no network besides the proxy.
 # usage: kube.sh [KUBE_VERSION]     default 1.37.2; binaries in $PEERS/bin
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [[ ${1:-} != -* ]] || usage
 V=${1:-1.37.2}; WORK=$PEERS/kube; BIN=$PEERS/bin

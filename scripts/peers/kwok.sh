@@ -3,7 +3,6 @@
 # versions as kube.sh so that the build cache is shared.
 # usage: kwok.sh [VERSION] [KUBE_VERSION]     default 0.8.0 and 1.37.2; binary in $PEERS/bin
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [[ ${1:-} != -* ]] || usage
 KW=${1:-0.8.0}; V=${2:-1.37.2}; WORK=$PEERS/kube; BIN=$PEERS/bin

@@ -2,7 +2,6 @@
 # Gets the older etcd releases that a migration must accept: etcd-3.4, etcdctl-3.4, etcd-3.5 and etcd-3.6 in $PEERS/bin.
 # 3.5 and 3.6 are built from their Go modules. 3.4 has none, so it is unpacked from the packages of Debian 12, or taken from the directory ETCD_3_4.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [ $# = 0 ] || usage
 [ -z "${ETCD_3_4:-}" ] || ETCD_3_4=$(realpath "$ETCD_3_4")

@@ -8,7 +8,6 @@
 # The package's copyright file comes from licenses.sh: put a release's LICENSES.txt beside a binary that was not built here.
 # env: MAINTAINER ("Name <address>", default: the last committer), SOURCE_DATE_EPOCH (default: the time of the last commit).
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [[ $# = 2 && $1 != -* ]] || usage
 need "install dpkg-dev and binutils" dpkg-deb dpkg-shlibdeps readelf

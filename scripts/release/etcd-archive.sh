@@ -7,7 +7,6 @@
 # KEELSON is a release's static binary for that architecture. The new archive has the same name, in DIRECTORY.
 # Put that release's LICENSES.txt beside KEELSON. Otherwise licenses.sh collects them, which is right only for a binary that was built here.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [[ $# = 3 && $1 != -* ]] || usage
 source=$1 keelson=$2 directory=$3

@@ -12,7 +12,6 @@
 # cargo-about and cargo-bundle-licenses look for license texts, not for the NOTICE files that Apache-2.0 requires. So the files are copied here.
 set -euo pipefail
 shopt -s inherit_errexit
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 declare -A PACKAGE=([keelson]=server [keelson-operator]=operator)
 [[ $# -ge 2 && $1 == @(keelson|keelson-operator) ]] || usage

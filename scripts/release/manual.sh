@@ -5,7 +5,6 @@
 #
 # The pages of docs/operate go to the top, where the package's units name them. A link to any other file of the source becomes its path.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [[ $# = 1 && $1 != -* ]] || usage
 out=$(realpath -m "$1")

@@ -9,7 +9,6 @@
 # Needs `rustup component add llvm-tools`, and the programs of scripts/tests/kube/figures.sh.
 # env: LOAD (target/release/keelson-load), PORT=25390.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 cd "$ROOT"
 FILE=$(realpath -m "${1:-target/keelson.profdata.xz}") TARGET=x86_64-unknown-linux-gnu

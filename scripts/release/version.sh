@@ -4,7 +4,6 @@
 #   scripts/release/version.sh X.Y.Z        sets it, and rewrites the copies
 #   scripts/release/version.sh --check      fails if a copy differs, or if a recorded release has this version
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 cd "$ROOT"
 NUMBER='[0-9]+\.[0-9]+\.[0-9]+'

@@ -10,9 +10,7 @@
 # Verdicts are left in $PEERS/etcd/e2e.txt, and outputs in $PEERS/etcd/e2e/.
 # It exits with 1 unless, of the selected tests, exactly those fail that docs/reference/compatibility.md lists.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$(realpath "$0")")/../lib.sh"
-# shellcheck source=scripts/tests/etcd-verdicts.sh
 . "$ROOT/scripts/tests/etcd-verdicts.sh"
 : "${ETCD_VERSION:=3.7.3}" "${JOBS:=2}" "${LIMIT:=75}"
 [[ ${1:-} != -* && $# -le 2 ]] || usage

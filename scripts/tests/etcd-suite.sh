@@ -16,9 +16,7 @@
 # --all runs every test, or those that match REGEX, and requires that exactly those fail that docs/reference/compatibility.md lists.
 # Verdicts are then left in $PEERS/etcd/common.txt, and outputs in $PEERS/etcd/common/. env: LIMIT (seconds per test, default 1200).
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$(realpath "$0")")/../lib.sh"
-# shellcheck source=scripts/tests/etcd-verdicts.sh
 . "$ROOT/scripts/tests/etcd-verdicts.sh"
 cd "$ROOT"
 : "${ETCD_VERSION:=3.7.3}"

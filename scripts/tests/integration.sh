@@ -3,7 +3,6 @@
 #
 #   scripts/tests/integration.sh groups|sets [FILTER...]
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 cd "$ROOT"
 

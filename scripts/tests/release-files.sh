@@ -7,7 +7,6 @@
 #
 # Needs root on Debian. env: PEERS (default ~/.cache/keelson-peers) has bin/helm and bin/etcdctl; OLD_PACKAGE, as for try-install.sh.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [[ $# -le 1 && ${1:-} != -* ]] || usage
 files=$(realpath -m "${1:-$ROOT/target/release-files}") version=$(workspace_version) architecture=$(release_architecture)

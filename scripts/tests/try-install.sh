@@ -13,7 +13,6 @@
 # env: BINARY is used instead of `cargo install`, and PACKAGE instead of packaging it. OLD_PACKAGE, that of an earlier release, is
 #      installed first and then upgraded. PEERS (default ~/.cache/keelson-peers) has bin/etcdctl; TMPDIR.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$(realpath "$0")")/../lib.sh"
 
 expect() { [ "$2" = "$3" ] || { echo "$1: got '$2', expected '$3'" >&2; exit 1; }; }

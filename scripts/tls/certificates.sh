@@ -6,7 +6,6 @@
 # DIR gets ca.crt, and NAME.crt with NAME.key for each name (default: member root alice), which is the certificate's common name.
 # All are for localhost, 127.0.0.1, and 10.77.0.1 to 10.77.0.7.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [ $# -gt 0 ] || usage
 mkdir -p "$1" && cd "$1"

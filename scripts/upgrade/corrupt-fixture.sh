@@ -6,7 +6,6 @@
 #
 # BINARY is `keelson` of release 26ac069. Needs age-keygen, and etcdctl in $PEERS/bin.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [ $# = 1 ] || usage
 keelson=$(realpath "$1") work=$(mktemp -d) port=${PORT:-15500}

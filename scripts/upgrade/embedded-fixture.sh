@@ -5,7 +5,6 @@
 #
 # Builds that library from git.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [[ $# = 1 && -d $ROOT/simtest/compat/releases/$1 ]] || usage
 WORK=$(mktemp -d)

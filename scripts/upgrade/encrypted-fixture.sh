@@ -5,7 +5,6 @@
 #
 # Needs age, age-keygen and etcdctl on the PATH. The member listens on Unix sockets only.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 [ $# = 2 ] || usage
 keelson=$(realpath "$1") output=$(realpath "$2") work=$(mktemp -d)

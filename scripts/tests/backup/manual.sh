@@ -6,7 +6,6 @@
 # env: BIN (default target/release) has keelson; PEERS (default ~/.cache/keelson-peers) has bin/etcdctl. Needs age-keygen, curl and jq, and
 # the manual's ports on loopback: 23791 to 23793 and 23801 to 23803.
 set -euo pipefail
-# shellcheck source=scripts/tests/examples.sh
 . "$(dirname "$0")/../examples.sh"
 need "see the top of this script" keelson etcdctl age-keygen curl jq
 for port in 2379{1,2,3} 2380{1,2,3}; do

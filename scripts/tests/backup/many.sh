@@ -6,7 +6,6 @@
 #
 # env: SERVER (default target/release/keelson); PORT (default random) is the first of four ports. Needs curl and jq.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 [[ ${1:-} != -* ]] || usage
 cd "$ROOT"

@@ -3,7 +3,6 @@
 #
 #   scripts/tests/clients/run.sh [--bin target/release/keelson] [--port 24700] [etcdctl go python java rust patroni]
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 SERVER=target/release/keelson PORT=24700 CLIENTS=()

@@ -8,7 +8,6 @@
 # env: BIN (default target/release) has keelson and keelson-load; PEERS (default ~/.cache/keelson-peers) bin/etcd, etcdctl and
 # etcdutl. PORT (default random) is the first port.
 set -euo pipefail
-# shellcheck source=scripts/tests/compat/common.sh
 . "$(dirname "$0")/common.sh"
 cd "$ROOT"
 : "${BIN:=target/release}"

@@ -7,7 +7,6 @@
 #
 # env: PEERS (default ~/.cache/keelson-peers) has bin/etcd and bin/etcdctl; PORT (default 23900) is the first of four on loopback.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 [ $# = 1 ] || usage
 : "${PORT:=23900}"

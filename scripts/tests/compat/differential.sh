@@ -7,7 +7,6 @@
 # A seed is a store of its own, and so many requests. env: PEERS (default ~/.cache/keelson-peers) has bin/etcd; the stores
 # lie under TMPDIR, best one in memory (/dev/shm), since both servers sync.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 TEST=keelson_answers_as_etcd_does SEEDS='' STEPS='' JOBS=8

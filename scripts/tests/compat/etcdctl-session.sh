@@ -8,7 +8,6 @@
 # ids, hashes, raft numbers, sizes, addresses, times. --perf adds `check perf` (one minute) on ENDPOINT.
 # env: PEERS (default ~/.cache/keelson-peers) has bin/etcdctl; KEEP=DIR keeps the transcripts.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 
 ETCDCTL=$PEERS/bin/etcdctl

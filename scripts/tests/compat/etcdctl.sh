@@ -5,7 +5,6 @@
 #
 # env: SERVER (default target/release/keelson); PEERS has bin/etcd and bin/etcdctl; PORT (default random) is the first of 4 ports.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 [ $# = 0 ] || usage
 cd "$ROOT"

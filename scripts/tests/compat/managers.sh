@@ -5,7 +5,6 @@
 # env: SERVER (default target/release/keelson); PEERS (default ~/.cache/keelson-peers) has bin/etcd, etcdctl, etcdutl, and etcd-3.4 to
 # etcd-3.6; PORT (default random) is the first of 30 ports.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$(realpath "$0")")/../../lib.sh"
 [ $# = 0 ] || usage
 SERVER=$(realpath -m "${SERVER:-$ROOT/target/release/keelson}")

@@ -8,7 +8,6 @@
 # env: SERVER (default target/release/keelson), MIRROR (default SERVER), LOAD (default target/release/keelson-load); PEERS (default
 # ~/.cache/keelson-peers) has bin/etcd; PORT (default random) is the first of 5 ports.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$(realpath "$0")")/../../lib.sh"
 : "${SERVER:=$ROOT/target/release/keelson}" "${LOAD:=$ROOT/target/release/keelson-load}" "${PORT:=$(random_port)}"
 puts=30000 round_trip_ms=20 groups=1 keys=10000

@@ -8,7 +8,6 @@
 # env: BIN (default target/release) has keelson; PEERS (default ~/.cache/keelson-peers) bin/etcd, etcdctl and etcdutl; PORT (default
 # chance) the first of 4 ports.
 set -euo pipefail
-# shellcheck source=scripts/tests/compat/common.sh
 . "$(dirname "$(realpath "$0")")/common.sh"
 cd "$ROOT"
 : "${BIN:=target/release}" "${PORT:=$(random_port)}"

@@ -5,7 +5,6 @@
 # env: SERVER (default target/release/keelson); PEERS (default ~/.cache/keelson-peers) has bin/etcd, etcdctl, etcdutl, etcd-3.4,
 # etcdctl-3.4 and etcd-3.5; PORT (default random) is the first of 4 ports.
 set -euo pipefail
-# shellcheck source=scripts/tests/compat/common.sh
 . "$(dirname "$(realpath "$0")")/common.sh"
 [ $# = 0 ] || usage
 : "${SERVER:=$ROOT/target/release/keelson}" "${PORT:=$(random_port)}"

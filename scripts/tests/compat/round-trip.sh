@@ -9,7 +9,6 @@
 # env: SERVER (default target/release/keelson); PEERS (default ~/.cache/keelson-peers) has bin/etcd, etcdctl, etcdutl, etcd-3.4 and
 # etcd-3.5; PORT (default random) is the first of 20 ports; KEEP=1 keeps data and logs.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$(realpath "$0")")/../../lib.sh"
 [[ $# -le 2 && ${1:-0}${2:-0} =~ ^[0-9]+$ ]] || usage
 : "${SERVER:=$ROOT/target/release/keelson}" "${PORT:=$(random_port)}"

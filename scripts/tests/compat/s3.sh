@@ -7,7 +7,6 @@
 # env: SERVER (default target/release/keelson); WEED (default weed; conda-forge's package seaweedfs); PEERS has bin/etcdctl; PORT (default
 # random) is the first of 12 ports.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh disable=SC1091
 . "$(dirname "$0")/../../lib.sh"
 [ $# -eq 0 ] || usage
 SERVER=$(realpath "${SERVER:-$ROOT/target/release/keelson}")

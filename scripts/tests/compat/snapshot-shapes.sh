@@ -7,7 +7,6 @@
 # env: BIN (default target/release) has keelson; PEERS (default ~/.cache/keelson-peers) bin/etcd, etcdctl and etcdutl; PORT (default
 # random) is the first of 4 ports. Needs curl.
 set -euo pipefail
-# shellcheck source=scripts/tests/compat/common.sh
 . "$(dirname "$0")/common.sh"
 cd "$ROOT"
 : "${BIN:=target/release}" "${PORT:=$(random_port)}"

@@ -6,7 +6,6 @@
 # The copy stays in target/planted, and a later call recompiles only what has changed.
 # env: PROFILE (default sim, which keeps assertions). Another profile reuses the dependencies that are built with it.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 [ $# = 0 ] || usage
 : "${PROFILE:=sim}"

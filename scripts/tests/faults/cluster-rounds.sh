@@ -12,7 +12,6 @@
 # PEERS (~/.cache/keelson-peers; etcdctl is in its bin).
 set -euo pipefail
 [ -n "${APART:-}" ] || APART=1 exec unshare -n "$0" "$@"
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 RUNS=5 SEED=1 PROFILE=kubernetes OPERATIONS=60000 GROUP_COUNT=1 FLAGS=()

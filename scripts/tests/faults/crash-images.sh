@@ -4,7 +4,6 @@
 #
 #   scripts/tests/faults/crash-images.sh [IMAGES, default 10000]
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 KEELSON_CRASH_IMAGES=${1:-10000} cargo test --workspace --lib images -- --nocapture

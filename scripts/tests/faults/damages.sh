@@ -6,7 +6,6 @@
 # Every core takes a share, in pieces of 100,000; ten million take an hour on two cores. A case that fails is named, and
 # `KEELSON_DAMAGES=N..N+1 cargo test -p keelson-engine damage` runs it alone. env: JOBS (all cores).
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 cases=${1:-10000000} first=${2:-1}

@@ -8,7 +8,6 @@
 # alarm has ended, for a minute at most; and reads back what was acknowledged last. Needs root, for the mount.
 # env: BIN (default target/release) has keelson and keelson-load, PEERS (default ~/.cache/keelson-peers) bin/etcdctl.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 : "${BIN:=target/release}"

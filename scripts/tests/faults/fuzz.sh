@@ -6,7 +6,6 @@
 # Prints executions and covered edges for each target. The corpus grows in simtest/fuzz/corpus/; logs and failing inputs go to
 # simtest/fuzz/artifacts/TARGET/. env: JOBS, targets at a time (1).
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 seconds=${1:-600}

@@ -10,7 +10,6 @@
 #      SERVER_FLAGS; CHECK=1 lets `keelson check` look through the data directory before each start: what it finds is a
 #      finding (starts take longer by it).
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 TARGET=${CARGO_TARGET_DIR:-target}

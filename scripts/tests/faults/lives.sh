@@ -11,7 +11,6 @@
 #      RELEASE=09fabe97 is built from git), JOBS (lives at a time; default two for each core), PORT=21000 (24 ports for each job),
 #      KEEP=1 (also keeps the logs of clean lives). OLD=none needs neither the last release nor etcd, and suits seeds that begin on neither.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 TARGET=${CARGO_TARGET_DIR:-$ROOT/target}

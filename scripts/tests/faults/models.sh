@@ -6,7 +6,6 @@
 # Fails if a promise was broken, or if something that runs are about happened too seldom. With --bug it says how many runs
 # noticed that the rule was left out.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 exec cargo run --quiet --release -p models -- "$@"

@@ -11,7 +11,6 @@
 # A patch that says `recovery: yes` is tried only in recovery worlds, and --most counts those.
 # env: PROFILE, as for build-planted.sh. PLANTED_SIMTEST is the binary of an earlier run, and skips the build.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 from=$(date +%s) most=300 jobs=$(nproc) names=()

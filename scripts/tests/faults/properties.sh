@@ -5,7 +5,6 @@
 #
 # A failure prints the command that repeats it. Keep its minimal input as a plain test.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 [[ $# = 2 && $1 =~ ^[1-9][0-9]{0,8}$ && $2 =~ ^[1-9][0-9]{0,8}$ ]] || usage
 cd "$ROOT"

@@ -7,7 +7,6 @@
 # It builds simtest with the profile `sim`, in which openraft validates its state. env: SIMTEST is a binary to use instead.
 # --planted-build shares the binary of planted.sh, which saves a long build. It is of the last commit, and all its bugs stay disabled.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 if [ "${1:-}" = --planted-build ]; then

@@ -8,7 +8,6 @@
 # form a quorum in every group when another member is killed. Exits 1 otherwise, or if a request fails. Flags after -- go to the members.
 # env: SERVER (default target/release/keelson), LOAD (target/release/keelson-load), PORT=25490, TMPDIR, KEEP=1 keeps logs and data.
 set -euo pipefail
-# shellcheck source=scripts/tests/groups/common.sh
 . "$(dirname "$0")/common.sh"
 cd "$ROOT"
 PORT=${PORT:-25490}

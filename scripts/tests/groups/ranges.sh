@@ -13,7 +13,6 @@
 # seconds that the reconciler has in each phase. Flags after -- go to the members.
 # env: SERVER (default target/release/keelson), LOAD (target/release/keelson-load), PORT=25390, TMPDIR, KEEP=1 keeps logs and data.
 set -euo pipefail
-# shellcheck source=scripts/tests/groups/common.sh
 . "$(dirname "$0")/common.sh"
 cd "$ROOT"
 PORT=${PORT:-25390}

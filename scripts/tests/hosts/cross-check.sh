@@ -4,7 +4,6 @@
 #
 #   scripts/tests/hosts/cross-check.sh TARGET [PACKAGE...]
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 [[ $# -gt 0 && $1 != -* ]] || usage

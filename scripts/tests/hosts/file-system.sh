@@ -7,7 +7,6 @@
 # cache. A device's own write cache is not simulated. Needs root.
 # env: BIN (default target/release) has keelson and keelson-load; PORT.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 

@@ -7,7 +7,6 @@
 # env: BIN (default target/release) has keelson and keelson-load; PORT. CGROUP is the parent, by default this process's cgroup. With
 #      cgroups of version 2, name one whose cgroup.subtree_control lists memory.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 [ $# = 0 ] || usage

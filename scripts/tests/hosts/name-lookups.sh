@@ -7,7 +7,6 @@
 # Needs root, and libnss-myhostname, installed or in LD_LIBRARY_PATH.
 # env: STATIC has both binaries; by default the directory in which scripts/release.sh builds them.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 [ $# -gt 0 ] || exec unshare --mount --net "$SCRIPT_PATH" --inside

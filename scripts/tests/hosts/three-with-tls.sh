@@ -6,7 +6,6 @@
 #
 # env: BIN (default target/release) has keelson. PORT (default random) and the next one replace 2379 and 2380. Needs etcdctl, openssl and curl.
 set -euo pipefail
-# shellcheck source=scripts/tests/examples.sh
 . "$(dirname "$0")/../examples.sh"
 need "see the top of this script" keelson etcdctl openssl curl
 PORT=${PORT:-$(random_port)}

@@ -7,7 +7,6 @@
 #   - {alertname: NAME, eval_time: 5m, exp_alerts: []}
 #   - {alertname: NAME, eval_time: 5m, exp_alerts: [{
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 [ $# = 0 ] || usage
 cd "$ROOT"

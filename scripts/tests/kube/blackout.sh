@@ -7,7 +7,6 @@
 # kube-apiserver, kube-controller-manager, kubectl and etcdctl come from PATH.
 # env: SERVER (default target/release/keelson), PORT=24890, APIPORT=26743, KEEP=1 keeps logs and data.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 SERVER=$(realpath "${SERVER:-target/release/keelson}") PORT=${PORT:-24890} APIPORT=${APIPORT:-26743}

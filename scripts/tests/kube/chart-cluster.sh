@@ -6,7 +6,6 @@
 # env: SERVER (default target/release/keelson) is the image `keelson`, and RELEASED_SERVER (default SERVER) the image `released`.
 #      PEERS (default ~/.cache/keelson-peers) has Kubernetes, helm, etcd and etcdctl.
 
-# shellcheck source=scripts/tests/kube/containers.sh
 source scripts/tests/kube/containers.sh
 require kube-apiserver kube-controller-manager kube-scheduler kubectl helm etcd etcdctl jq curl openssl
 DOMAIN=keelson-peers.ops.svc

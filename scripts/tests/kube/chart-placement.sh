@@ -7,7 +7,6 @@
 # chart-cluster.sh describes the cluster and the environment variables.
 set -euo pipefail
 cd -P "$(dirname "$0")/../../.."
-# shellcheck source=scripts/tests/kube/chart-cluster.sh
 source scripts/tests/kube/chart-cluster.sh
 RELEASED=$(released_chart d0553f03)
 VALUES=image.repository=missing,updateStrategy=OnDelete

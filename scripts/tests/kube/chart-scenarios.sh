@@ -7,7 +7,6 @@
 # env: SERVER (default target/release/keelson). OLD is the server of RELEASE (default 09fabe97), and is built from git if unset.
 #      PEERS (default ~/.cache/keelson-peers) has Kubernetes, helm and etcdctl.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 SCENARIOS=(trial upgrade scaling failures restore sets)
@@ -18,7 +17,6 @@ need "build it, or set SERVER" "$SERVER"
 OLD=${OLD:-$(build_release "$RELEASE")}
 OLD=$(realpath -e "$OLD")
 export SERVER OLD
-# shellcheck source=scripts/tests/kube/nodes.sh
 source scripts/tests/kube/nodes.sh
 require helm etcdctl curl
 MANUAL=$ROOT/docs/operate/helm.md DOMAIN=keelson-peers.ops.svc KEYS=0

@@ -6,7 +6,6 @@
 # chart-cluster.sh describes the cluster and the environment variables.
 set -euo pipefail
 cd -P "$(dirname "$0")/../../.."
-# shellcheck source=scripts/tests/kube/chart-cluster.sh
 source scripts/tests/kube/chart-cluster.sh
 RELEASE=26b16b3
 RELEASED=$(released_chart "$RELEASE")

@@ -8,7 +8,6 @@
 # env: PEERS (default ~/.cache/keelson-peers) has helm, built by scripts/peers/helm.sh; with --server also Kubernetes. APIPORT=24030.
 #      HELM names another helm.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 export APIPORT=${APIPORT:-24030}

@@ -10,7 +10,6 @@
 # env: PEERS (default ~/.cache/keelson-peers) has the binaries,
 #      SERVER (default target/release/keelson; etcd works too), PORT=24990, APIPORT=26543, KEEP=1 keeps logs and data.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$(realpath "$0")")/../../lib.sh"
 cd "$ROOT"
 export APIPORT=${APIPORT:-26543}

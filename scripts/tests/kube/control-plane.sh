@@ -12,7 +12,6 @@
 #      With APISERVER_ONLY=1, `up` starts nothing else; KWOK=off leaves out kwok alone.
 # --advertise-address must not be loopback with the lease reconciler: 192.0.2.1 (TEST-NET-1) is only published, never dialled.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 BIN=$PEERS/bin; RUN=${RUN:-$PEERS/kube/run}; APIPORT=${APIPORT:-26443}
 NODES=${NODES:-10}; ETCDPORT=${ETCDPORT:-32379}

@@ -10,7 +10,6 @@
 #      ETCD_OPERATOR is the binary of etcd-io/etcd-operator, and ETCD_OPERATOR_CRD the file that defines its resource EtcdCluster.
 #      Both are required. The tested commit is 77c7f10.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 [ $# = 0 ] || usage
@@ -20,7 +19,6 @@ need "build it, or set SERVER" "$SERVER"
 [ -f "${ETCD_OPERATOR_CRD:-}" ] || reject "set ETCD_OPERATOR_CRD to the file with the operator's custom resource definition"
 ETCD_OPERATOR=$(realpath "$ETCD_OPERATOR") ETCD_OPERATOR_CRD=$(realpath "$ETCD_OPERATOR_CRD")
 export SERVER ETCD_OPERATOR ETCD_OPERATOR_CRD
-# shellcheck source=scripts/tests/kube/nodes.sh
 source scripts/tests/kube/nodes.sh
 require buildah curl etcd etcdctl etcdutl
 TAG=v$(etcd --version | sed -n 's/^etcd Version: //p')

@@ -9,7 +9,6 @@
 # env: PEERS (default ~/.cache/keelson-peers) has the binaries,
 #      SERVER (default target/release/keelson), PORT=24790, APIPORT=26643, KEEP=1 keeps logs and data.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$(realpath "$0")")/../../lib.sh"
 cd "$ROOT"
 export APIPORT=${APIPORT:-26643}

@@ -11,7 +11,6 @@
 # env: SERVER (default target/release/keelson); PEERS (default ~/.cache/keelson-peers) has the binaries of Kubernetes and etcd.
 set -euo pipefail
 cd -P "$(dirname "$0")/../../.."
-# shellcheck source=scripts/tests/kube/containers.sh
 source scripts/tests/kube/containers.sh
 require kubeadm kubectl kube-apiserver etcd etcdctl etcdutl jq curl openssl
 VERSION=$(kubeadm version -o short)

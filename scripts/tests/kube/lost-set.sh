@@ -10,7 +10,6 @@
 # env: PEERS (default ~/.cache/keelson-peers) has the binaries,
 #      SERVER (default target/release/keelson), PORT=25590, APIPORT=25670, KEEP=1 keeps logs and data.
 set -euo pipefail
-# shellcheck source=scripts/tests/sets/common.sh
 . "$(dirname "$0")/../sets/common.sh"
 cd "$ROOT"
 export APIPORT=${APIPORT:-25670} APISERVER_ONLY=1

@@ -3,7 +3,6 @@
 #
 #   node.sh NUMBER
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 [[ $$ = 1 && $# = 1 ]] || usage
 NODE=$DIR/node$1

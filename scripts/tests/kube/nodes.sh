@@ -30,7 +30,6 @@ if [ -z "${IN_NAMESPACES:-}" ]; then
   remove_cgroups
   exit "$status"
 fi
-# shellcheck source=scripts/tests/kube/containers.sh
 source scripts/tests/kube/containers.sh
 export DIR KUBECONFIG=$DIR/kubeconfig KUBECACHEDIR=$DIR/cache HELM_CACHE_HOME=$DIR/cache
 

@@ -5,7 +5,6 @@
 #
 # env: SERVER (default target/release/keelson); PROMETHEUS (default: from PATH); PORT, the first of 31 ports.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 [ $# = 0 ] || usage
 SERVER=$(realpath -m "${SERVER:-${CARGO_TARGET_DIR:-target}/release/keelson}")

@@ -10,7 +10,6 @@
 # env: PEERS (default ~/.cache/keelson-peers) has the binaries,
 #      SERVER (default target/release/keelson), PORT=25590, APIPORT=26943, KEEP=1 keeps logs and data.
 set -euo pipefail
-# shellcheck source=scripts/tests/groups/common.sh
 . "$(dirname "$0")/../groups/common.sh"
 cd "$ROOT"
 export APIPORT=${APIPORT:-26943} APISERVER_ONLY=1 APISERVER_EXTRA="--etcd-compaction-interval=30s ${APISERVER_EXTRA:-}"

@@ -8,7 +8,6 @@
 # env: PEERS (default ~/.cache/keelson-peers) has the binaries,
 #      SERVER (default target/release/keelson), PORT=25890, APIPORT=25950, KEEP=1 keeps logs and data.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 [ $# = 0 ] || usage

@@ -9,7 +9,6 @@
 # row, a component ended or lost its leader lease, a deployment did not get its pods. Exits 1 on any. Flags after -- go to every member.
 # env: as for rounds.sh; PORT=24820, APIPORT=26663.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 export APIPORT=${APIPORT:-26663}

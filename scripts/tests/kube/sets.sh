@@ -12,7 +12,6 @@
 # env: PEERS (default ~/.cache/keelson-peers) has the binaries,
 #      SERVER (default target/release/keelson), PORT=25390, APIPORT=25470, KEEP=1 keeps logs and data.
 set -euo pipefail
-# shellcheck source=scripts/tests/sets/common.sh
 . "$(dirname "$0")/../sets/common.sh"
 cd "$ROOT"
 export APIPORT=${APIPORT:-25470} APISERVER_ONLY=1 APISERVER_EXTRA="--etcd-compaction-interval=15s ${APISERVER_EXTRA:-}"

@@ -10,7 +10,6 @@
 # env: PEERS (default ~/.cache/keelson-peers) has the binaries,
 #      SERVER (default target/release/keelson), PORT=25790, APIPORT=25870, KEEP=1 keeps logs and data.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 [ $# = 0 ] || usage
 cd "$ROOT"

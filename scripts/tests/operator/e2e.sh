@@ -11,7 +11,6 @@
 #      SERVER is the store: a release build of keelson by default; etcd works too. OPERATOR (default target/debug/keelson-operator).
 #      PORT=24010 is the first of eight ports, APIPORT=24020 of four. KEEP=1 keeps logs and data.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 export PORT=${PORT:-24010} APIPORT=${APIPORT:-24020} NODES=20 KILLS=10 PREEMPTIBLE=200 IDLE=120
@@ -23,9 +22,7 @@ for name in "${SELECTED[@]}"; do
 done
 need "scripts/peers/helm.sh builds it" "$PEERS/bin/helm"
 need "install it" python3
-# shellcheck source=scripts/tests/operator/common.sh
 . scripts/tests/operator/common.sh
-# shellcheck source=scripts/tests/operator/runner.sh
 . scripts/tests/operator/runner.sh
 
 start_control_plane

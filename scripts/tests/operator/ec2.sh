@@ -8,7 +8,6 @@
 # env: PEERS (default ~/.cache/keelson-peers) has kube-apiserver and kubectl in bin/. MOTO (default PEERS/moto) is a virtualenv.
 #      SERVER (default target/release/keelson), OPERATOR (default target/debug/keelson-operator). KEEP=1 keeps logs and data.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 [[ $# = 0 || $* = --inside ]] || usage
@@ -24,7 +23,6 @@ ip link set lo up
 
 export PORT=24010 APIPORT=24020 APISERVER_ONLY=1
 SCENARIO=ec2 ENDPOINT=http://127.0.0.1:24030
-# shellcheck source=scripts/tests/operator/common.sh
 . scripts/tests/operator/common.sh
 
 # No process sees the caller's AWS variables or files.

@@ -5,7 +5,6 @@
 #
 # Prints the violation of each seed that fails, and then exits 1. With a COUNT of 1 it also prints the fleet's events and the operator's log.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 [[ ${1:-} != -* && $# -le 2 ]] || usage

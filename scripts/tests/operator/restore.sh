@@ -9,14 +9,12 @@
 #      SERVER (default target/release/keelson), OPERATOR (default target/debug/keelson-operator).
 #      PORT=24040 is the first of three ports, APIPORT=24050. KEEP=1 keeps logs and data.
 set -euo pipefail
-# shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 [ $# = 0 ] || usage
 need "scripts/peers/etcd.sh builds it" "$PEERS/bin/etcdctl"
 export PORT=${PORT:-24040} APIPORT=${APIPORT:-24050} APISERVER_ONLY=1
 SCENARIO=restore STORE=http://127.0.0.1:$PORT
-# shellcheck source=scripts/tests/operator/common.sh
 . scripts/tests/operator/common.sh
 
 # write_until REVISION

@@ -8,7 +8,6 @@
 # Exits 1 if a checker finds anything, a member ends, or nothing has moved. Flags after -- go to the members.
 # env: SERVER (default target/release/keelson), SIMTEST (target/release/simtest), PORT=25490, KEEP=1 keeps logs and data.
 set -euo pipefail
-# shellcheck source=scripts/tests/sets/common.sh
 . "$(dirname "$0")/common.sh"
 cd "$ROOT"
 : "${PORT:=25490}" "${SERVER:=target/release/keelson}" "${SIMTEST:=target/release/simtest}"

@@ -8,7 +8,6 @@
 # Needs Chromium, and Python with `pip install playwright`. Variables: CHROMIUM (chromium), PYTHON (python3), PORT (random), NODES (100),
 # LOAD_SECONDS (15: how long the load runs before the checks), SERVER and LOAD (the release build), KEEP (keep data and logs).
 set -euo pipefail
-# shellcheck source=scripts/tests/groups/common.sh
 . "$(dirname "$0")/../groups/common.sh"
 [[ $# -le 1 && ${1:-} != -* ]] || usage
 SCREENSHOTS=${1:+$(realpath -m "$1")}

@@ -129,7 +129,6 @@ has_compacted() { # MEMBER REVISION
 has_ended() { ! kill -0 "$1" 2>/dev/null; }
 
 has_sets() { [ "${LAYOUT:?}" = sets ]; }
-# shellcheck source=scripts/tests/upgrade/sets-load.sh
 . "$ROOT/scripts/tests/upgrade/sets-load.sh"
 
 begin_layout() {

@@ -14,7 +14,6 @@
 set -euo pipefail
 export LC_ALL=C
 RELEASE=${RELEASE:-09fabe97}
-# shellcheck source=scripts/tests/upgrade/members.sh
 . "$(dirname "$(realpath "$0")")/members.sh"
 
 takes_lead() { # MEMBER: only the leader accepts the request

@@ -9,7 +9,6 @@
 set -euo pipefail
 export LC_ALL=C
 RELEASE=${RELEASE:-30f283f4}
-# shellcheck source=scripts/tests/upgrade/members.sh
 . "$(dirname "$(realpath "$0")")/members.sh"
 
 WAY="upgrade all members to 0.1.6 first, or stop all members"
