@@ -28,6 +28,7 @@ from typing import Any, Self
 
 ROOT = Path(__file__).resolve().parents[2]
 OTHER_BINARIES = ("keelson-operator", "keelson-load", "simtest")
+THREE_GROUPS = ("--raft-groups=3", "--raft-boundaries=/g,/p")
 DEADLINE_SECONDS = 120
 
 
@@ -256,6 +257,8 @@ def record_state(cluster: Cluster) -> None:
 
 def source(release: str, path: str) -> str:
     shown = subprocess.run(["git", "-C", ROOT, "show", f"{release}:{path}"], capture_output=True, text=True, check=False)
+    if shown.returncode != 0:
+        sys.exit(f"{release} has no {path}: name a commit of this repository, and run the fixtures.py of that commit")
     return shown.stdout
 
 
@@ -375,16 +378,19 @@ def save_with_standby(cluster: Cluster, out: Path) -> set[str]:
     return lines
 
 
+def back_up_and_kill(cluster: Cluster) -> None:
+    cluster.start(*THREE_GROUPS)
+    change_keys(cluster, "before")
+    cluster.keelson("backup", "--to=backup")
+    cluster.kill()
+
+
 def save_recovered(binary: str, port: int, out: Path) -> None:
     """Recovers a cluster of one with three groups, and backs it up to one location before and after that."""
-    flags = ("--raft-groups=3", "--raft-boundaries=/g,/p")
     with Cluster(binary, port, 1) as cluster:
-        cluster.start(*flags)
-        change_keys(cluster, "before")
-        cluster.keelson("backup", "--to=backup")
-        cluster.kill()
+        back_up_and_kill(cluster)
         subprocess.run([binary, "recover", "--data-dir=m1"], cwd=cluster.directory, check=True)
-        cluster.start(*flags)
+        cluster.start(*THREE_GROUPS)
         compacted = cluster.revision()
         change_keys(cluster, "after")
         cluster.keelson("backup", "--to=backup")
@@ -395,17 +401,13 @@ def save_recovered(binary: str, port: int, out: Path) -> None:
 
 def unreleased_format(binary: str, port: int) -> None:
     """Restores a backup of three groups twice: m1 has raised its revision and served, and `unstarted` has yet to."""
-    flags = ("--raft-groups=3", "--raft-boundaries=/g,/p")
     with Cluster(binary, port, 1) as cluster:
-        cluster.start(*flags)
-        change_keys(cluster, "before")
-        cluster.keelson("backup", "--to=backup")
-        cluster.kill()
+        back_up_and_kill(cluster)
         (cluster.directory / "m1").rename(cluster.directory / "lost")
         for name in ("m1", "unstarted"):
-            restore = [binary, "restore", "--from=backup", f"--data-dir={name}", "--log-segment-bytes=1048576", *flags]
+            restore = [binary, "restore", "--from=backup", f"--data-dir={name}", "--log-segment-bytes=1048576", *THREE_GROUPS]
             subprocess.run(restore, cwd=cluster.directory, check=True)
-        cluster.start(*flags)
+        cluster.start(*THREE_GROUPS)
         compacted = cluster.revision()
         cluster.run("put", "/a/counter", "after")
         record(cluster, compacted)
@@ -448,7 +450,7 @@ def record_release(release: str, binary: str, port: int, out: Path) -> set[str]:
     with Cluster(binary, port, 1) as cluster:
         lines |= {line for line in save_with_standby(cluster, out) if line.removeprefix("standby-") not in lines}
     with Cluster(binary, port, 3) as cluster:
-        compacted = fill(cluster, "--raft-groups=3", "--raft-boundaries=/g,/p")
+        compacted = fill(cluster, *THREE_GROUPS)
         lines |= further_metrics(cluster, "cluster-metric")
         save(cluster, out, "three-groups", compacted)
         cluster.start("--metrics=extensive", "--peer-auto-tls")
@@ -464,8 +466,7 @@ def main() -> None:
     if release == "unreleased":
         unreleased_format(binary, port)
         return
-    if not source(release, "Cargo.toml"):
-        sys.exit(f"{release} is not a commit of this repository")
+    source(release, "Cargo.toml")  # Exits, before anything is written, unless it is a commit.
     out = ROOT / "simtest" / "compat" / "releases" / release
     out.mkdir(parents=True, exist_ok=True)
     lines = record_release(release, binary, port, out)
