@@ -1,11 +1,10 @@
 //! Metrics of admission control: requests by class, and the usage of quotas by prefix.
 
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::{Bucket, Histogram, Metric, MetricFamily, MetricType};
+use prometheus::proto::{Metric, MetricType};
 use raft::Store;
 use raft::policy::{ClassStats, QuotaUsage, WAIT_BUCKETS_US};
 
-use super::family::{Family, counter, described, filled, gauge, labelled};
+use super::family::{Family, OnScrape, counter, described, filled, gauge, histogram};
 
 const BY_CLASS: [Family<ClassStats>; 4] = [
     ("keelson_admission_served_total", MetricType::COUNTER, "Requests that were admitted.", |stats| {
@@ -69,28 +68,10 @@ const BY_QUOTA: [Family<QuotaUsage>; 6] = [
 ];
 
 /// Collects the admission control metrics from the store on every scrape.
-#[derive(Clone)]
-pub(super) struct AdmissionCollector {
-    store: Store,
-    descriptions: Vec<Desc>,
-}
-
-impl AdmissionCollector {
-    pub(super) fn new(store: Store) -> Self {
-        AdmissionCollector { store, descriptions: [described(&BY_CLASS), described(&BY_QUOTA)].concat() }
-    }
-}
-
-impl Collector for AdmissionCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        self.descriptions.iter().collect()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        let mut all = filled(&BY_CLASS, &self.store.class_stats());
-        all.extend(filled(&BY_QUOTA, &self.store.quota_usage()));
-        all
-    }
+pub(super) fn collector(store: Store) -> OnScrape {
+    OnScrape::new([described(&BY_CLASS), described(&BY_QUOTA)].concat(), move || {
+        [filled(&BY_CLASS, &store.class_stats()), filled(&BY_QUOTA, &store.quota_usage())].concat()
+    })
 }
 
 fn class(stats: &ClassStats) -> (&'static str, String) {
@@ -110,21 +91,10 @@ fn limits(usage: &QuotaUsage, soft: Option<u64>, hard: Option<u64>) -> Vec<Metri
 
 fn waits(stats: &ClassStats) -> Metric {
     let seconds = |microseconds: u64| microseconds as f64 / 1e6;
-    let (mut count, mut buckets) = (0, Vec::new());
-    for (bound_us, waits) in WAIT_BUCKETS_US.into_iter().zip(stats.waits) {
-        count += waits;
-        // The encoder adds the infinite bucket.
-        if bound_us != u64::MAX {
-            let mut bucket = Bucket::default();
-            bucket.set_upper_bound(seconds(bound_us));
-            bucket.set_cumulative_count(count);
-            buckets.push(bucket);
-        }
-    }
-    let (mut metric, mut histogram) = (labelled([class(stats)]), Histogram::default());
-    histogram.set_bucket(buckets);
-    histogram.set_sample_count(count);
-    histogram.set_sample_sum(seconds(stats.waited_us));
-    metric.set_histogram(histogram);
-    metric
+    histogram(
+        [class(stats)],
+        WAIT_BUCKETS_US.into_iter().map(seconds),
+        &stats.waits,
+        seconds(stats.waited_us),
+    )
 }

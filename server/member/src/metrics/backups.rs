@@ -3,7 +3,7 @@
 
 use prometheus::{IntGauge, Registry};
 
-use super::{gauges, register};
+use super::gauges;
 use crate::util::clock;
 
 /// The time of this member's last backup of each kind.
@@ -22,11 +22,11 @@ pub(crate) struct Timestamp(IntGauge);
 impl LastBackup {
     pub(super) fn new(registry: &Registry) -> LastBackup {
         let family = gauges(
+            registry,
             "keelson_last_backup_timestamp_seconds",
             "When the last backup of this member ended, by keelson backup (incremental) or the Snapshot call (snapshot). 0 if there was none since the process started.",
             &["kind"],
         );
-        register(registry, &family);
         let [incremental, snapshot] =
             ["incremental", "snapshot"].map(|kind| Timestamp(family.with_label_values(&[kind])));
         LastBackup { incremental, snapshot }

@@ -3,10 +3,9 @@
 
 use std::sync::Arc;
 
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::{Metric, MetricFamily, MetricType};
+use prometheus::proto::{Metric, MetricType};
 
-use super::family::{Family, described, filled, gauge};
+use super::family::{Family, OnScrape, described, filled, gauge};
 use crate::tls::Tls;
 
 /// A port's name, and its TLS.
@@ -20,28 +19,10 @@ const TABLE: &[Family<Port>] = &[(
 )];
 
 /// Reports when the certificates expire.
-#[derive(Clone)]
-pub(super) struct CertificateCollector {
-    ports: Vec<Port>,
-    descriptions: Vec<Desc>,
-}
-
-impl CertificateCollector {
-    pub(super) fn new(client: Option<Arc<Tls>>, peer: Option<Arc<Tls>>) -> Self {
-        let ports =
-            [("client", client), ("peer", peer)].into_iter().filter_map(|(port, tls)| Some((port, tls?)));
-        CertificateCollector { ports: ports.collect(), descriptions: described(TABLE) }
-    }
-}
-
-impl Collector for CertificateCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        self.descriptions.iter().collect()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        filled(TABLE, &self.ports)
-    }
+pub(super) fn collector(client: Option<Arc<Tls>>, peer: Option<Arc<Tls>>) -> OnScrape {
+    let ports = [("client", client), ("peer", peer)].into_iter();
+    let ports = Vec::from_iter(ports.filter_map(|(port, tls)| Some((port, tls?))));
+    OnScrape::new(described(TABLE), move || filled(TABLE, &ports))
 }
 
 fn series((port, tls): &Port) -> Vec<Metric> {

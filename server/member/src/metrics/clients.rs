@@ -4,9 +4,9 @@
 //! under a read lock.
 
 use parking_lot::RwLock;
-use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
+use prometheus::{IntCounter, IntCounterVec, Registry};
 
-use super::register;
+use super::counters;
 
 /// Maximum number of distinct client version labels. Further versions count as `other`.
 const VERSIONS_MAX: usize = 32;
@@ -31,12 +31,12 @@ pub(crate) struct ClientMetrics {
 
 impl ClientMetrics {
     pub(super) fn new(registry: &Registry) -> Self {
-        let options = Opts::new(
+        let counters = counters(
+            registry,
             "etcd_server_client_requests_total",
             "The total number of client requests per client version.",
+            &["type", "client_api_version"],
         );
-        let counters = IntCounterVec::new(options, &["type", "client_api_version"]).expect("a valid name");
-        register(registry, &counters);
         ClientMetrics { counters, versions: RwLock::default() }
     }
 

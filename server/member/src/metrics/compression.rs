@@ -1,10 +1,9 @@
 //! Metrics of value compression.
 
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::proto::MetricType;
 use raft::Store;
 
-use super::family::{Table, descriptions, families};
+use super::family::{OnScrape, Table, descriptions, families};
 
 const ORIGINAL: &str = "keelson_compression_original_bytes_total";
 const STORED: &str = "keelson_compression_stored_bytes_total";
@@ -23,30 +22,14 @@ const TABLE: &Table = &[
 ];
 
 /// Collects the value compression metrics from the store on every scrape.
-#[derive(Clone)]
-pub(super) struct CompressionCollector {
-    store: Store,
-    descriptions: Vec<Desc>,
-}
-
-impl CompressionCollector {
-    pub(super) fn new(store: Store) -> Self {
-        CompressionCollector { store, descriptions: descriptions(TABLE) }
-    }
-}
-
-impl Collector for CompressionCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        self.descriptions.iter().collect()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        let stats = self.store.compression_stats();
+pub(super) fn collector(store: Store) -> OnScrape {
+    OnScrape::new(descriptions(TABLE), move || {
+        let stats = store.compression_stats();
         let value = |name| match name {
             ORIGINAL => stats.original_bytes,
             STORED => stats.stored_bytes,
-            _ => self.store.engine().dictionaries().len() as u64,
+            _ => store.engine().dictionaries().len() as u64,
         };
         families(TABLE, |name| Some(value(name) as f64))
-    }
+    })
 }

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use prometheus::{Histogram, IntCounter, IntGauge, Registry, exponential_buckets};
+use prometheus::{Histogram, IntCounter, IntGauge, Registry};
 
-use super::{counter, gauge, histogram, register};
+use super::{counter, doubling, gauge, histogram};
 
 /// Disk metrics, updated by the log and maintenance threads.
 #[derive(Debug)]
@@ -28,37 +28,36 @@ pub(crate) struct DiskMetrics {
 
 impl DiskMetrics {
     pub(super) fn new(registry: &Registry) -> Self {
-        let metrics = DiskMetrics {
+        DiskMetrics {
             wal_fsync: histogram(
+                registry,
                 "etcd_disk_wal_fsync_duration_seconds",
                 "The latency distributions of fsync called by WAL.",
                 buckets(),
             ),
             backend_commit: histogram(
+                registry,
                 "etcd_disk_backend_commit_duration_seconds",
                 "The latency distributions of commit called by backend.",
                 buckets(),
             ),
             damages: counter(
+                registry,
                 "keelson_scrub_damages_total",
                 "Total number of corrupt locations found by the scrub. The log names the file and offset of each.",
             ),
             directory_bytes: gauge(
+                registry,
                 "keelson_data_directory_bytes",
                 "Size of all files in the data directory in bytes, with reserved space, spare segments and retained log. Measured every 2 s.",
             ),
             diverged_bytes: gauge(
+                registry,
                 "keelson_diverged_bytes",
                 "Size in bytes of the files that this member kept when it diverged from its cluster. They may hold acknowledged writes that the cluster has lost.",
             ),
             writing_since: Mutex::default(),
-        };
-        register(registry, &metrics.damages);
-        register(registry, &metrics.directory_bytes);
-        register(registry, &metrics.diverged_bytes);
-        register(registry, &metrics.wal_fsync);
-        register(registry, &metrics.backend_commit);
-        metrics
+        }
     }
 
     /// Records the start time of a log write, or its end with `None`.
@@ -92,5 +91,5 @@ impl DiskMetrics {
 
 /// etcd's buckets: 1 ms to 8.192 s, each twice the one before.
 fn buckets() -> Vec<f64> {
-    exponential_buckets(0.001, 2.0, 14).expect("a positive start and a factor above one")
+    doubling(0.001).take(14).collect()
 }

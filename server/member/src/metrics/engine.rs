@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use engine::{Engine, Stats};
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::proto::MetricType;
 
-use super::family::{Table, descriptions, families};
+use super::family::{OnScrape, Table, descriptions, families};
 
 const G: MetricType = MetricType::GAUGE;
 const C: MetricType = MetricType::COUNTER;
@@ -34,27 +33,11 @@ const TABLE: &Table = &[
 ];
 
 /// Collects the storage engine's metrics on every scrape.
-#[derive(Clone)]
-pub(super) struct EngineCollector {
-    engine: Arc<Engine>,
-    descriptions: Vec<Desc>,
-}
-
-impl EngineCollector {
-    pub(super) fn new(engine: Arc<Engine>) -> Self {
-        EngineCollector { engine, descriptions: descriptions(TABLE) }
-    }
-}
-
-impl Collector for EngineCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        self.descriptions.iter().collect()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        let (stats, is_short) = (self.engine.stats(), self.engine.is_short_of_space());
+pub(super) fn collector(engine: Arc<Engine>) -> OnScrape {
+    OnScrape::new(descriptions(TABLE), move || {
+        let (stats, is_short) = (engine.stats(), engine.is_short_of_space());
         families(TABLE, |name| value(name, &stats, is_short))
-    }
+    })
 }
 
 #[allow(

@@ -1,11 +1,10 @@
 //! Exports metrics of raft groups: committed entries and sent peer messages. Log syncs have no counter here,
 //! since etcd's WAL fsync histogram counts them.
 
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::proto::MetricType;
 use raft::{PeerMessages, Store};
 
-use super::family::{Family, counter, described, filled};
+use super::family::{Family, OnScrape, counter, described, filled};
 
 const BY_GROUP: [Family<(u32, u64)>; 1] = [(
     "keelson_raft_entries_total",
@@ -32,26 +31,8 @@ const MESSAGES: [Family<PeerMessages>; 1] = [(
 )];
 
 /// Collects the raft group metrics from the store on every scrape.
-#[derive(Clone)]
-pub(super) struct GroupCollector {
-    store: Store,
-    descriptions: Vec<Desc>,
-}
-
-impl GroupCollector {
-    pub(super) fn new(store: Store) -> Self {
-        GroupCollector { store, descriptions: [described(&BY_GROUP), described(&MESSAGES)].concat() }
-    }
-}
-
-impl Collector for GroupCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        self.descriptions.iter().collect()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        let mut all = filled(&BY_GROUP, &self.store.committed_entries());
-        all.extend(filled(&MESSAGES, &[self.store.peer_messages()]));
-        all
-    }
+pub(super) fn collector(store: Store) -> OnScrape {
+    OnScrape::new([described(&BY_GROUP), described(&MESSAGES)].concat(), move || {
+        [filled(&BY_GROUP, &store.committed_entries()), filled(&MESSAGES, &[store.peer_messages()])].concat()
+    })
 }

@@ -8,13 +8,12 @@
 use std::sync::Arc;
 
 use prometheus::{
-    DEFAULT_BUCKETS, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts,
-    Registry,
+    DEFAULT_BUCKETS, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Registry,
 };
 use tokio::time::Instant;
 use tonic::Code;
 
-use super::{gauge, histogram, register};
+use super::{counters, doubling, gauge, histogram, register};
 use crate::config::MetricsDetail;
 
 /// Codes by number, as the label `grpc_code` spells them.
@@ -212,10 +211,10 @@ pub(crate) struct GrpcMetrics {
 impl GrpcMetrics {
     pub(super) fn new(registry: &Registry, detail: MetricsDetail) -> Self {
         let compaction_last = gauge(
+            registry,
             "etcd_debugging_mvcc_db_compaction_last",
             "The unix time of the last db compaction. Resets to 0 on start.",
         );
-        register(registry, &compaction_last);
         let families = Families::new(registry, detail);
         let resolve = |(_, method): &(&str, Method)| Arc::new(families.counters(*method));
         GrpcMetrics { methods: PATHS.iter().map(resolve).collect(), compaction_last }
@@ -271,32 +270,11 @@ struct Families {
 impl Families {
     fn new(registry: &Registry, detail: MetricsDetail) -> Families {
         const METHOD: [&str; 3] = ["grpc_type", "grpc_service", "grpc_method"];
-        let counters = |name, help, labels: &[&str]| {
-            let counters =
-                IntCounterVec::new(Opts::new(name, help), labels).expect("a valid name and labels");
-            register(registry, &counters);
-            counters
-        };
+        let counters = |name, help, labels: &[&str]| counters(registry, name, help, labels);
         let histograms = |name, help, buckets: Vec<f64>, labels: &[&str]| {
             let options = HistogramOpts::new(name, help).buckets(buckets);
-            let histograms = HistogramVec::new(options, labels).expect("a valid name and labels");
-            register(registry, &histograms);
-            histograms
+            register(registry, HistogramVec::new(options, labels).expect("a valid name and labels"))
         };
-        let doubling = |start: f64, count| -> Vec<f64> {
-            std::iter::successors(Some(start), |bucket| Some(bucket * 2.0)).take(count).collect()
-        };
-        let defrags = histogram(
-            "etcd_disk_backend_defrag_duration_seconds",
-            "The latency distribution of backend defragmentation.",
-            doubling(0.1, 13),
-        );
-        register(registry, &defrags);
-        let defrags_under_way = gauge(
-            "etcd_disk_defrag_inflight",
-            "Whether or not defrag is active on the member. 1 means active, 0 means not.",
-        );
-        register(registry, &defrags_under_way);
         Families {
             started: counters(
                 "grpc_server_started_total",
@@ -330,17 +308,26 @@ impl Families {
             requests: histograms(
                 "etcd_server_request_duration_seconds",
                 "Response latency distribution in seconds for each type.",
-                doubling(0.001, 14),
+                doubling(0.001).take(14).collect(),
                 &["type", "success"],
             ),
             ranges: histograms(
                 "etcd_server_range_duration_seconds",
                 "The latency distributions of txn.Range",
-                doubling(0.0001, 20),
+                doubling(0.0001).take(20).collect(),
                 &["success"],
             ),
-            defrags,
-            defrags_under_way,
+            defrags: histogram(
+                registry,
+                "etcd_disk_backend_defrag_duration_seconds",
+                "The latency distribution of backend defragmentation.",
+                doubling(0.1).take(13).collect(),
+            ),
+            defrags_under_way: gauge(
+                registry,
+                "etcd_disk_defrag_inflight",
+                "Whether or not defrag is active on the member. 1 means active, 0 means not.",
+            ),
         }
     }
 

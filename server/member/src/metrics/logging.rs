@@ -2,10 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::proto::MetricType;
 
-use super::family::{Family, counter, described, filled};
+use super::family::{Family, OnScrape, counter, described, filled};
 use crate::logging::{DROPPED_LINES, SUPPRESSED_LINES};
 
 const TABLE: &[Family<()>] = &[
@@ -24,21 +23,6 @@ const TABLE: &[Family<()>] = &[
 ];
 
 /// Collects the process's logging counters on every scrape.
-#[derive(Clone)]
-pub(super) struct LoggingCollector(Vec<Desc>);
-
-impl LoggingCollector {
-    pub(super) fn new() -> Self {
-        LoggingCollector(described(TABLE))
-    }
-}
-
-impl Collector for LoggingCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        self.0.iter().collect()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        filled(TABLE, &[()])
-    }
+pub(super) fn collector() -> OnScrape {
+    OnScrape::new(described(TABLE), || filled(TABLE, &[()]))
 }

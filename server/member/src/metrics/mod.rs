@@ -49,34 +49,20 @@ use std::sync::Arc;
 use prometheus::core::Collector;
 use prometheus::{
     Encoder as _, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
-    TextEncoder, exponential_buckets,
+    TextEncoder,
 };
 
 use crate::config::MetricsDetail;
 pub use crate::protocol::traffic::{WireBytes, wire_bytes};
 use crate::protocol::version;
 use crate::tls::Tls;
-use admission::AdmissionCollector;
 use backups::LastBackup;
-use certificates::CertificateCollector;
 use clients::ClientMetrics;
-use compression::CompressionCollector;
 use disk::DiskMetrics;
-use engine::EngineCollector;
-use groups::GroupCollector;
 use grpc::GrpcMetrics;
-use logging::LoggingCollector;
 use monitor::StoreMonitor;
-use peers::PeerCollector;
-use process::ProcessCollector;
-use ranges::RangeCollector;
-use rebuilds::RebuildCollector;
-use sets::SetCollector;
 use space::SpaceCollector;
-use standbys::StandbyCollector;
 use store::{Facts, StoreCollector};
-use versions::VersionCollector;
-use writes::WriteCollector;
 
 /// The member's metrics and their registry.
 #[derive(Debug)]
@@ -119,58 +105,87 @@ impl Metrics {
     pub(crate) fn new(detail: MetricsDetail) -> Arc<Metrics> {
         let registry = Registry::new();
         let scrapes = counters(
+            &registry,
             "promhttp_metric_handler_requests_total",
             "Total number of scrapes by HTTP status code.",
             &["code"],
         );
-        register(&registry, &scrapes);
         // Always 1: the scrape that reads it is in flight.
-        let scraping =
-            gauge("promhttp_metric_handler_requests_in_flight", "Current number of scrapes being served.");
+        let scraping = gauge(
+            &registry,
+            "promhttp_metric_handler_requests_in_flight",
+            "Current number of scrapes being served.",
+        );
         scraping.set(1);
-        register(&registry, &scraping);
-        let metrics = Metrics {
+        register(&registry, wire_bytes().sent.clone());
+        register(&registry, wire_bytes().received.clone());
+        let running = gauges(
+            &registry,
+            "etcd_server_version",
+            "Which version is running. 1 for 'server_version' label with current version.",
+            &["server_version"],
+        );
+        running.with_label_values(&[version::ETCD]).set(1);
+        let cluster = gauges(
+            &registry,
+            "etcd_cluster_version",
+            "Which version is running. 1 for 'cluster_version' label with current cluster version",
+            &["cluster_version"],
+        );
+        cluster.with_label_values(&[version::CLUSTER_SHORT]).set(1);
+        register(&registry, process::collector());
+        register(&registry, logging::collector());
+        Arc::new(Metrics {
             grpc: GrpcMetrics::new(&registry, detail),
             slow_applies: counter(
+                &registry,
                 "etcd_server_slow_apply_total",
                 "The total number of slow apply requests (likely overloaded from slow disk).",
             ),
             lease_ttls: histogram(
+                &registry,
                 "etcd_debugging_lease_ttl_total",
                 "Bucketed histogram of lease TTLs.",
-                exponential_buckets(1.0, 2.0, 24).expect("a positive start and a factor above one"),
+                doubling(1.0).take(24).collect(),
             ),
             hash_times: histogram(
+                &registry,
                 "etcd_mvcc_hash_duration_seconds",
                 "The latency distribution of storage hash operation.",
-                exponential_buckets(0.01, 2.0, 15).expect("a positive start and a factor above one"),
+                doubling(0.01).take(15).collect(),
             ),
             snapshot_times: histogram(
+                &registry,
                 "etcd_disk_backend_snapshot_duration_seconds",
                 "The latency distribution of backend snapshots.",
-                exponential_buckets(0.01, 2.0, 17).expect("a positive start and a factor above one"),
+                doubling(0.01).take(17).collect(),
             ),
             hash_kv_times: histogram(
+                &registry,
                 "etcd_mvcc_hash_rev_duration_seconds",
                 "The latency distribution of storage hash by revision operation.",
-                exponential_buckets(0.01, 2.0, 15).expect("a positive start and a factor above one"),
+                doubling(0.01).take(15).collect(),
             ),
             scrapes: scrapes.with_label_values(&["200"]),
             disk: Arc::new(DiskMetrics::new(&registry)),
             health_success: counter(
+                &registry,
                 "etcd_server_health_success",
                 "The total number of successful health checks",
             ),
             health_failures: counter(
+                &registry,
                 "etcd_server_health_failures",
                 "The total number of failed health checks",
             ),
             health_checks: counters(
+                &registry,
                 "etcd_server_healthchecks_total",
                 "The total number of each kind of healthcheck.",
                 &["type", "name", "status"],
             ),
             health_check: gauges(
+                &registry,
                 "etcd_server_healthcheck",
                 "The result of each kind of healthcheck.",
                 &["type", "name"],
@@ -179,47 +194,20 @@ impl Metrics {
             last_backup: LastBackup::new(&registry),
             registry,
             detail,
-        };
-        register(&metrics.registry, &metrics.health_success);
-        register(&metrics.registry, &metrics.health_failures);
-        register(&metrics.registry, &metrics.health_checks);
-        register(&metrics.registry, &metrics.health_check);
-        register(&metrics.registry, &metrics.slow_applies);
-        register(&metrics.registry, &metrics.lease_ttls);
-        register(&metrics.registry, &metrics.hash_kv_times);
-        register(&metrics.registry, &metrics.hash_times);
-        register(&metrics.registry, &metrics.snapshot_times);
-        register(&metrics.registry, &wire_bytes().sent);
-        register(&metrics.registry, &wire_bytes().received);
-        let running = gauges(
-            "etcd_server_version",
-            "Which version is running. 1 for 'server_version' label with current version.",
-            &["server_version"],
-        );
-        running.with_label_values(&[version::ETCD]).set(1);
-        register(&metrics.registry, &running);
-        let cluster = gauges(
-            "etcd_cluster_version",
-            "Which version is running. 1 for 'cluster_version' label with current cluster version",
-            &["cluster_version"],
-        );
-        cluster.with_label_values(&[version::CLUSTER_SHORT]).set(1);
-        register(&metrics.registry, &cluster);
-        register(&metrics.registry, &ProcessCollector::new());
-        register(&metrics.registry, &LoggingCollector::new());
-        Arc::new(metrics)
+        })
     }
 
     /// Registers the collectors that read `store`.
     pub(crate) fn add_store(&self, store: raft::Store, facts: Facts) {
         let id = gauges(
+            &self.registry,
             "etcd_server_id",
             "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.",
             &["server_id"],
         );
         id.with_label_values(&[format!("{:x}", store.member_id())]).set(1);
-        register(&self.registry, &id);
         let features = gauges(
+            &self.registry,
             "etcd_server_feature_enabled",
             "Whether or not a feature is enabled. 1 is enabled, 0 is not.",
             &["name", "stage"],
@@ -227,24 +215,27 @@ impl Metrics {
         for (name, stage, on) in facts.feature_gates.named() {
             features.with_label_values(&[name, stage]).set(i64::from(on));
         }
-        register(&self.registry, &features);
-        register(&self.registry, &EngineCollector::new(Arc::clone(store.engine())));
-        register(&self.registry, &VersionCollector::new(store.clone()));
-        register(&self.registry, &CompressionCollector::new(store.clone()));
-        register(&self.registry, &AdmissionCollector::new(store.clone()));
-        register(&self.registry, &WriteCollector::new(store.clone()));
-        register(&self.registry, &GroupCollector::new(store.clone()));
-        register(&self.registry, &RangeCollector::new(store.clone(), self.detail));
-        register(&self.registry, &SetCollector::new(store.clone()));
-        register(&self.registry, &StandbyCollector::new(store.clone()));
-        register(&self.registry, &RebuildCollector::new(store.clone()));
-        register(&self.registry, &PeerCollector::new(store.clone()));
-        register(&self.registry, &StoreCollector::new(store, facts));
+        for collector in [
+            engine::collector(Arc::clone(store.engine())),
+            versions::collector(store.clone()),
+            compression::collector(store.clone()),
+            admission::collector(store.clone()),
+            writes::collector(store.clone()),
+            groups::collector(store.clone()),
+            ranges::collector(store.clone(), self.detail),
+            sets::collector(store.clone()),
+            standbys::collector(store.clone()),
+            rebuilds::collector(store.clone()),
+            peers::collector(store.clone()),
+        ] {
+            register(&self.registry, collector);
+        }
+        register(&self.registry, StoreCollector::new(store, facts));
     }
 
     /// Exports the certificate expiry times of the client port and the peer port.
     pub(crate) fn add_certificates(&self, client: Option<Arc<Tls>>, peer: Option<Arc<Tls>>) {
-        register(&self.registry, &CertificateCollector::new(client, peer));
+        register(&self.registry, certificates::collector(client, peer));
     }
 
     /// The monitor for the store of a member whose ports use `tls`.
@@ -259,9 +250,9 @@ impl Metrics {
 
     /// Exports space usage by resource. The caller must run the returned collector.
     pub(crate) fn add_space(&self) -> SpaceCollector {
-        let collector = SpaceCollector::new();
-        register(&self.registry, &collector);
-        collector
+        let space = SpaceCollector::default();
+        register(&self.registry, space.clone().collector());
+        space
     }
 
     /// All metrics in the Prometheus text format.
@@ -275,29 +266,37 @@ impl Metrics {
     }
 }
 
-/// A counter under a name that is known to be valid.
-pub(crate) fn counter(name: &str, help: &str) -> IntCounter {
-    IntCounter::new(name, help).expect("a valid name")
+/// Registers a counter under a name that is known to be valid.
+fn counter(registry: &Registry, name: &str, help: &str) -> IntCounter {
+    register(registry, IntCounter::new(name, help).expect("a valid name"))
 }
 
-/// A gauge under a name that is known to be valid.
-pub(crate) fn gauge(name: &str, help: &str) -> IntGauge {
-    IntGauge::new(name, help).expect("a valid name")
+/// Registers a gauge under a name that is known to be valid.
+fn gauge(registry: &Registry, name: &str, help: &str) -> IntGauge {
+    register(registry, IntGauge::new(name, help).expect("a valid name"))
 }
 
-/// A histogram under a name that is known to be valid.
-pub(crate) fn histogram(name: &str, help: &str, buckets: Vec<f64>) -> Histogram {
-    Histogram::with_opts(HistogramOpts::new(name, help).buckets(buckets)).expect("a valid name")
+/// Registers a histogram under a name that is known to be valid.
+fn histogram(registry: &Registry, name: &str, help: &str, buckets: Vec<f64>) -> Histogram {
+    let options = HistogramOpts::new(name, help).buckets(buckets);
+    register(registry, Histogram::with_opts(options).expect("a valid name"))
 }
 
-fn counters(name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
-    IntCounterVec::new(Opts::new(name, help), labels).expect("a valid name and labels")
+fn counters(registry: &Registry, name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
+    register(registry, IntCounterVec::new(Opts::new(name, help), labels).expect("a valid name and labels"))
 }
 
-fn gauges(name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
-    IntGaugeVec::new(Opts::new(name, help), labels).expect("a valid name and labels")
+fn gauges(registry: &Registry, name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
+    register(registry, IntGaugeVec::new(Opts::new(name, help), labels).expect("a valid name and labels"))
 }
 
-pub(crate) fn register<C: Collector + Clone + 'static>(registry: &Registry, collector: &C) {
+/// Registers a clone of `collector`, and returns the original.
+fn register<C: Collector + Clone + 'static>(registry: &Registry, collector: C) -> C {
     registry.register(Box::new(collector.clone())).expect("names are unique within a registry");
+    collector
+}
+
+/// The upper bounds of buckets, each twice the one before.
+fn doubling(first: f64) -> impl Iterator<Item = f64> {
+    std::iter::successors(Some(first), |bound| Some(bound * 2.0))
 }

@@ -1,10 +1,10 @@
 //! Metrics of the traffic with each peer, under etcd's names. A member without peers exports none.
 
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::{Bucket, Counter, Histogram, Metric, MetricFamily, MetricType};
+use prometheus::proto::{Metric, MetricType};
 use raft::{PeerTraffic, Store};
 
-use super::family::{Table, descriptions, family, labelled};
+use super::doubling;
+use super::family::{OnScrape, Table, counter, descriptions, family, histogram};
 
 const C: MetricType = MetricType::COUNTER;
 
@@ -20,72 +20,30 @@ const TABLE: &Table = &[
 ];
 
 /// Collects the peer metrics from the store on every scrape.
-#[derive(Clone)]
-pub(super) struct PeerCollector {
-    store: Store,
-    descriptions: Vec<Desc>,
-}
-
-impl PeerCollector {
-    pub(super) fn new(store: Store) -> Self {
-        PeerCollector { store, descriptions: descriptions(TABLE) }
-    }
-}
-
-impl Collector for PeerCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        self.descriptions.iter().collect()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        let peers = self.store.peer_traffic();
+pub(super) fn collector(store: Store) -> OnScrape {
+    OnScrape::new(descriptions(TABLE), move || {
+        let peers = store.peer_traffic();
         if peers.is_empty() {
             return Vec::new();
         }
-        let families = TABLE.iter().map(|&(name, kind, help)| {
-            let mut family = family(name, kind, help);
-            family.set_metric(peers.iter().map(|peer| metric(name, peer)).collect());
-            family
-        });
-        families.collect()
-    }
+        let series = |name| peers.iter().map(|peer| metric(name, peer)).collect();
+        TABLE.iter().map(|&(name, kind, help)| family(name, kind, help, series(name))).collect()
+    })
 }
 
-#[allow(clippy::cast_precision_loss, reason = "metrics are floats")]
 fn metric(name: &str, peer: &PeerTraffic) -> Metric {
-    let label = if name.contains("received") { "From" } else { "To" };
-    let mut metric = labelled([(label, format!("{:x}", peer.member))]);
-    let count = match name {
-        "etcd_network_peer_sent_bytes_total" => peer.sent_bytes,
-        "etcd_network_peer_received_bytes_total" => peer.received_bytes,
-        "etcd_network_peer_sent_failures_total" => peer.failures,
-        _ => {
-            metric.set_histogram(histogram(peer));
-            return metric;
-        }
-    };
-    let mut counter = Counter::default();
-    counter.set_value(count as f64);
-    metric.set_counter(counter);
-    metric
-}
-
-fn histogram(peer: &PeerTraffic) -> Histogram {
-    let (mut bound, mut count) = (PeerTraffic::FASTEST.as_secs_f64(), 0);
-    let (_, bounded) = peer.round_trips.split_last().expect("there are classes");
-    let buckets = bounded.iter().map(|trips| {
-        count += trips;
-        let mut bucket = Bucket::default();
-        bucket.set_upper_bound(bound);
-        bucket.set_cumulative_count(count);
-        bound *= 2.0;
-        bucket
-    });
-    let mut histogram = Histogram::default();
-    histogram.set_bucket(buckets.collect());
-    histogram.set_sample_count(peer.round_trips.iter().sum());
-    histogram.set_sample_sum(peer.waited.as_secs_f64());
-    histogram
+    let labels = [(if name.contains("received") { "From" } else { "To" }, format!("{:x}", peer.member))];
+    match name {
+        "etcd_network_peer_sent_bytes_total" => counter(labels, peer.sent_bytes),
+        "etcd_network_peer_received_bytes_total" => counter(labels, peer.received_bytes),
+        "etcd_network_peer_sent_failures_total" => counter(labels, peer.failures),
+        _ => histogram(
+            labels,
+            doubling(PeerTraffic::FASTEST.as_secs_f64()),
+            &peer.round_trips,
+            peer.waited.as_secs_f64(),
+        ),
+    }
 }
 
 #[cfg(test)]

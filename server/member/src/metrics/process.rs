@@ -2,10 +2,9 @@
 
 use procfs_core::process::{Limit, LimitValue, Limits, Stat, Status};
 use procfs_core::{ExplicitSystemInfo, FromRead as _, FromReadSI as _, KernelStats};
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::proto::MetricType;
 
-use super::family::{Table, descriptions, families};
+use super::family::{OnScrape, Table, descriptions, families};
 
 const TABLE: &Table = &[
     ("process_cpu_seconds_total", MetricType::COUNTER, "Total user and system CPU time spent in seconds."),
@@ -41,23 +40,8 @@ const TABLE: &Table = &[
 const TICKS_PER_SECOND: u64 = 100;
 
 /// Collects the process metrics from `/proc/self`.
-#[derive(Clone)]
-pub(super) struct ProcessCollector {
-    descriptions: Vec<Desc>,
-}
-
-impl ProcessCollector {
-    pub(super) fn new() -> Self {
-        ProcessCollector { descriptions: descriptions(TABLE) }
-    }
-}
-
-impl Collector for ProcessCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        self.descriptions.iter().collect()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
+pub(super) fn collector() -> OnScrape {
+    OnScrape::new(descriptions(TABLE), || {
         let (stat, status) =
             (Stat::from_file("/proc/self/stat").ok(), Status::from_file("/proc/self/status").ok());
         let limits = Limits::from_file("/proc/self/limits").ok();
@@ -78,7 +62,7 @@ impl Collector for ProcessCollector {
                 _ => return None,
             })
         })
-    }
+    })
 }
 
 fn seconds(ticks: u64) -> f64 {
@@ -114,11 +98,13 @@ fn network_bytes(netstat: &str, name: &str) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
+    use prometheus::core::Collector as _;
+
     use super::*;
 
     #[test]
     fn this_process_is_read() {
-        let families = ProcessCollector::new().collect();
+        let families = collector().collect();
         assert_eq!(families.len(), TABLE.len(), "every family has a value");
         for family in families {
             let metric = &family.get_metric()[0];

@@ -6,13 +6,12 @@
 
 use std::cmp::Reverse;
 
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::{Metric, MetricFamily, MetricType};
+use prometheus::proto::{Metric, MetricType};
 use raft::Store;
 use raft::ranges::{ActionCounts, RangeStats};
 use sorted::{DynSort as _, VecMap, VecSet};
 
-use super::family::{Family, counter, described, filled, gauge};
+use super::family::{Family, OnScrape, counter, described, filled, gauge};
 use crate::config::MetricsDetail;
 
 /// The number of largest ranges, and of busiest ranges, that get their own series.
@@ -67,34 +66,16 @@ const BY_KIND: [Family<ActionCounts>; 1] = [(
 )];
 
 /// Collects the range metrics from the store's last measurement on every scrape.
-#[derive(Clone)]
-pub(super) struct RangeCollector {
-    store: Store,
-    detail: MetricsDetail,
-    descriptions: Vec<Desc>,
-}
-
-impl RangeCollector {
-    pub(super) fn new(store: Store, detail: MetricsDetail) -> Self {
-        let descriptions = [described(&BY_GROUP), described(&BY_RANGE), described(&BY_KIND)].concat();
-        RangeCollector { store, detail, descriptions }
-    }
-}
-
-impl Collector for RangeCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        self.descriptions.iter().collect()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        let ranges = self.store.last_range_stats();
-        let mut all = filled(&BY_KIND, &self.store.range_action_counts());
+pub(super) fn collector(store: Store, detail: MetricsDetail) -> OnScrape {
+    OnScrape::new([described(&BY_GROUP), described(&BY_RANGE), described(&BY_KIND)].concat(), move || {
+        let ranges = store.last_range_stats();
+        let mut all = filled(&BY_KIND, &store.range_action_counts());
         all.extend(filled(&BY_GROUP, &owners(&ranges)));
-        if self.detail == MetricsDetail::Extensive {
+        if detail == MetricsDetail::Extensive {
             all.extend(filled(&BY_RANGE, &top(&ranges)));
         }
         all
-    }
+    })
 }
 
 /// The number, total size and write rate of the ranges that one raft group owns.

@@ -1,10 +1,9 @@
 //! Exports how often the other members rebuild their stores because they cannot keep up.
 
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::proto::MetricType;
 use raft::Store;
 
-use super::family::{Family, counter, described, filled};
+use super::family::{Family, OnScrape, counter, described, filled};
 
 const BY_PEER: [Family<(u64, u64)>; 1] = [(
     "keelson_peer_repeated_rebuilds_total",
@@ -15,24 +14,6 @@ const BY_PEER: [Family<(u64, u64)>; 1] = [(
 )];
 
 /// Collects the rebuild metrics from the store on every scrape.
-#[derive(Clone)]
-pub(super) struct RebuildCollector {
-    store: Store,
-    descriptions: Vec<Desc>,
-}
-
-impl RebuildCollector {
-    pub(super) fn new(store: Store) -> Self {
-        RebuildCollector { store, descriptions: described(&BY_PEER) }
-    }
-}
-
-impl Collector for RebuildCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        self.descriptions.iter().collect()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        filled(&BY_PEER, &Vec::from_iter(self.store.repeated_rebuilds()))
-    }
+pub(super) fn collector(store: Store) -> OnScrape {
+    OnScrape::new(described(&BY_PEER), move || filled(&BY_PEER, &Vec::from_iter(store.repeated_rebuilds())))
 }

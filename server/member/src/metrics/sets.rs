@@ -4,12 +4,11 @@
 //! Most values come from the replicated state, and are the same on all members. The exceptions describe the
 //! exporting member's own set, and the sets that have stopped responding to that member.
 
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::{Metric, MetricFamily, MetricType};
+use prometheus::proto::{Metric, MetricType};
 use raft::Store;
 use raft::sets::{SetId, SetStatus, SetsStatus};
 
-use super::family::{Family, counter, described, filled, gauge};
+use super::family::{Family, OnScrape, counter, described, filled, gauge};
 
 const G: MetricType = MetricType::GAUGE;
 
@@ -71,35 +70,16 @@ const CLUSTER: [Family<SetsStatus>; 7] = [
 ];
 
 /// Collects the replica set metrics from the store on every scrape.
-#[derive(Clone)]
-pub(super) struct SetCollector {
-    store: Store,
-    descriptions: Vec<Desc>,
-}
-
-impl SetCollector {
-    pub(super) fn new(store: Store) -> Self {
-        SetCollector {
-            store,
-            descriptions: [described(&BY_SET), described(&OUTAGES), described(&CLUSTER)].concat(),
-        }
-    }
-}
-
-impl Collector for SetCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        self.descriptions.iter().collect()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        let status = self.store.sets_without_figures().answer;
+pub(super) fn collector(store: Store) -> OnScrape {
+    OnScrape::new([described(&BY_SET), described(&OUTAGES), described(&CLUSTER)].concat(), move || {
+        let status = store.sets_without_figures().answer;
         let mut all = filled(&BY_SET, &status.sets);
-        let unavailable = self.store.unavailable_sets();
+        let unavailable = store.unavailable_sets();
         let outages: Vec<_> = status.sets.iter().map(|set| (set.id, unavailable.contains(&set.id))).collect();
         all.extend(filled(&OUTAGES, &outages));
         all.extend(filled(&CLUSTER, &[status]));
         all
-    }
+    })
 }
 
 fn series(set: &SetStatus, value: u64) -> Vec<Metric> {

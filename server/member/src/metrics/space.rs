@@ -7,13 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::{Metric, MetricFamily, MetricType};
+use prometheus::proto::{Metric, MetricType};
 use raft::space::{Resource, Size, Usage, UsageQuery};
 use sorted::VecMap;
 use tokio::sync::Notify;
 
-use super::family::{Family, described, filled, gauge};
+use super::family::{Family, OnScrape, described, filled, gauge};
 
 /// Minimum time between two measurements.
 const PAUSE: Duration = Duration::from_secs(60);
@@ -42,16 +41,19 @@ const TABLE: &[Family<Row>] = &[
 ];
 
 /// Reports keys and bytes by Kubernetes resource. Clones share their state.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct SpaceCollector {
     rows: Arc<Mutex<Vec<Row>>>,
     scraped: Arc<Notify>,
-    descriptions: Vec<Desc>,
 }
 
 impl SpaceCollector {
-    pub(super) fn new() -> Self {
-        SpaceCollector { rows: Arc::default(), scraped: Arc::default(), descriptions: described(TABLE) }
+    /// Exports the last result, and triggers the next measurement.
+    pub(super) fn collector(self) -> OnScrape {
+        OnScrape::new(described(TABLE), move || {
+            self.scraped.notify_one();
+            filled(TABLE, &self.rows.lock())
+        })
     }
 
     /// Measures space usage whenever a scrape triggers it, and never returns. A failure clears the series,
@@ -74,17 +76,6 @@ impl SpaceCollector {
                 }
             }
         }
-    }
-}
-
-impl Collector for SpaceCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        self.descriptions.iter().collect()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        self.scraped.notify_one();
-        filled(TABLE, &self.rows.lock())
     }
 }
 

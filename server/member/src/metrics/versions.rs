@@ -1,10 +1,9 @@
 //! Metrics with Keelson's version and the cluster version.
 
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::proto::MetricType;
 use raft::Store;
 
-use super::family::{Table, descriptions, families, ones};
+use super::family::{OnScrape, Table, descriptions, families, ones};
 
 const CLUSTER: &str = "keelson_cluster_version";
 const TABLE: &Table = &[
@@ -19,29 +18,13 @@ const BUILD: (&str, MetricType, &str) =
     ("keelson_build_info", MetricType::GAUGE, "Version and commit of the Keelson binary. Always 1.");
 
 /// Collects the version metrics from the store on every scrape.
-#[derive(Clone)]
-pub(super) struct VersionCollector {
-    store: Store,
-    descriptions: Vec<Desc>,
-}
-
-impl VersionCollector {
-    pub(super) fn new(store: Store) -> Self {
-        VersionCollector { store, descriptions: [descriptions(TABLE), descriptions(&[BUILD])].concat() }
-    }
-}
-
-impl Collector for VersionCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        self.descriptions.iter().collect()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        let build = self.store.build();
-        let version = |name| if name == CLUSTER { self.store.cluster_version() } else { build.max_version() };
+pub(super) fn collector(store: Store) -> OnScrape {
+    OnScrape::new([descriptions(TABLE), descriptions(&[BUILD])].concat(), move || {
+        let build = store.build();
+        let version = |name| if name == CLUSTER { store.cluster_version() } else { build.max_version() };
         let mut all = families(TABLE, |name| Some(version(name).number().into()));
         let labels = [build.commit(), build.release()].map(str::to_owned);
         all.push(ones(BUILD.0, BUILD.2, ["commit", "version"], std::iter::once(labels)));
         all
-    }
+    })
 }

@@ -1,12 +1,11 @@
 //! Exports metrics of writes by Kubernetes resource. The numbers come from the `accounting` module of the
 //! `raft` crate.
 
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::proto::MetricType;
 use raft::Store;
 use raft::activity::ResourceWrites;
 
-use super::family::{Family, counter, described, filled};
+use super::family::{Family, OnScrape, counter, described, filled};
 
 const TABLE: &[Family<ResourceWrites>] = &[
     (
@@ -24,24 +23,6 @@ const TABLE: &[Family<ResourceWrites>] = &[
 ];
 
 /// Collects the write metrics from the store on every scrape.
-#[derive(Clone)]
-pub(super) struct WriteCollector {
-    store: Store,
-    descriptions: Vec<Desc>,
-}
-
-impl WriteCollector {
-    pub(super) fn new(store: Store) -> Self {
-        WriteCollector { store, descriptions: described(TABLE) }
-    }
-}
-
-impl Collector for WriteCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        self.descriptions.iter().collect()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        filled(TABLE, &self.store.resource_writes())
-    }
+pub(super) fn collector(store: Store) -> OnScrape {
+    OnScrape::new(described(TABLE), move || filled(TABLE, &store.resource_writes()))
 }
