@@ -194,72 +194,55 @@ async fn unhealthy(view: &View, query: &Query, serializable: bool) -> Option<Str
 const METHOD_NOT_ALLOWED: u16 = 405;
 const UNAVAILABLE: u16 = 503;
 
-pub(super) async fn livez(State(view): State<View>, RawQuery(query): RawQuery, method: Method) -> Response {
-    checks(&view, "livez", LIVEZ, query, &method).await
-}
+/// The check that the path names, if it names one.
+type Named = Option<Path<String>>;
 
-pub(super) async fn readyz(State(view): State<View>, RawQuery(query): RawQuery, method: Method) -> Response {
-    checks(&view, "readyz", READYZ, query, &method).await
-}
-
-pub(super) async fn livez_check(
+pub(super) async fn livez(
     State(view): State<View>,
-    Path(name): Path<String>,
-    RawQuery(query): RawQuery,
+    name: Named,
+    query: RawQuery,
     method: Method,
 ) -> Response {
-    one_check(&view, "livez", LIVEZ, &name, query, &method).await
+    checks(&view, "livez", LIVEZ, name, Query::new(query.0), &method).await
 }
 
-pub(super) async fn readyz_check(
+pub(super) async fn readyz(
     State(view): State<View>,
-    Path(name): Path<String>,
-    RawQuery(query): RawQuery,
+    name: Named,
+    query: RawQuery,
     method: Method,
 ) -> Response {
-    one_check(&view, "readyz", READYZ, &name, query, &method).await
+    checks(&view, "readyz", READYZ, name, Query::new(query.0), &method).await
 }
 
-async fn one_check(
-    view: &View,
-    kind: &str,
-    all: &[Check],
-    name: &str,
-    query: Option<String>,
-    method: &Method,
-) -> Response {
-    match all.iter().find(|check| check.name() == name) {
-        // A request for a single check cannot exclude it.
-        Some(check) => {
-            let probe = HealthRequest { kind, path: &format!("/{kind}/{name}"), query: &Query::new(query) };
-            run(view, &probe, &[*check], method).await
-        }
-        None => not_found_page(),
-    }
-}
-
-async fn checks(view: &View, kind: &str, all: &[Check], query: Option<String>, method: &Method) -> Response {
-    let query = Query::new(query);
-    let wanted: Vec<Check> =
-        all.iter().copied().filter(|check| !query.has("exclude", check.name())).collect();
+/// The checks that `query` does not exclude. Warns of excluded names that are no checks.
+fn not_excluded(all: &[Check], query: &Query) -> Vec<Check> {
     let is_missing = |name: &&str| !name.is_empty() && all.iter().all(|check| check.name() != *name);
     let missing: Vec<String> =
         query.all("exclude").filter(is_missing).map(|name| format!("{name:?}")).collect();
     if !missing.is_empty() {
         tracing::warn!("missing-health-checks" = missing.join(","), "some health checks cannot be excluded");
     }
-    run(view, &HealthRequest { kind, path: &format!("/{kind}"), query: &query }, &wanted, method).await
+    all.iter().copied().filter(|check| !query.has("exclude", check.name())).collect()
 }
 
-/// A health request: the kind of checks, the path as etcd logs it, and the query.
-struct HealthRequest<'a> {
-    kind: &'a str,
-    path: &'a str,
-    query: &'a Query,
-}
-
-async fn run(view: &View, probe: &HealthRequest<'_>, wanted: &[Check], method: &Method) -> Response {
-    let HealthRequest { kind, path, query } = *probe;
+/// Runs `all` checks of a `kind`, or the one with this `name`.
+async fn checks(
+    view: &View,
+    kind: &str,
+    all: &[Check],
+    name: Named,
+    query: Query,
+    method: &Method,
+) -> Response {
+    let (path, wanted) = match name {
+        None => (format!("/{kind}"), not_excluded(all, &query)),
+        // A request for a single check cannot exclude it.
+        Some(Path(name)) => match all.iter().find(|check| check.name() == name) {
+            Some(check) => (format!("/{kind}/{name}"), vec![*check]),
+            None => return not_found_page(),
+        },
+    };
     if let Some(refused) = refuse_method(method) {
         tracing::warn!(path, "status-code" = METHOD_NOT_ALLOWED, "Health request error");
         return refused;

@@ -56,7 +56,7 @@ pub(crate) struct Pages {
 pub(crate) fn client_router(view: View, access: Arc<Access>, pages: Pages) -> Router {
     let variables = any(vars::answer).with_state(view.clone());
     let versions = any(version::answer).with_state(view.clone());
-    let mut router = router(view).route("/version", versions).route("/debug/vars", variables);
+    let mut router = metrics_router(view).route("/version", versions).route("/debug/vars", variables);
     if pages.has_gateway {
         router = router.route("/v3/{*path}", any(to_gateway)).route("/v3beta/{*path}", any(to_gateway));
     }
@@ -81,11 +81,6 @@ async fn to_gateway(request: axum::extract::Request) -> Response {
     gateway::answer(request).await
 }
 
-/// The routes of a metrics-only port.
-pub(crate) fn metrics_router(view: View) -> Router {
-    router(view)
-}
-
 /// The response of a metrics port before the store is open: only `/livez` succeeds.
 pub(crate) fn without_store(path: &str) -> Response {
     if path == "/livez" || path.starts_with("/livez/") {
@@ -104,13 +99,14 @@ pub(crate) fn peer_router(view: View) -> Router {
         .with_state(view)
 }
 
-fn router(view: View) -> Router {
+/// The routes of a metrics-only port, which a client port has too.
+pub(crate) fn metrics_router(view: View) -> Router {
     Router::new()
         .route("/health", any(health::health))
         .route("/livez", any(health::livez))
-        .route("/livez/{check}", any(health::livez_check))
+        .route("/livez/{check}", any(health::livez))
         .route("/readyz", any(health::readyz))
-        .route("/readyz/{check}", any(health::readyz_check))
+        .route("/readyz/{check}", any(health::readyz))
         .route("/metrics", any(metrics_text))
         .fallback(not_found)
         .with_state(view)
