@@ -132,7 +132,7 @@ fn wrong(
         Outcome::Answered(answer) => Some(answer.revision()),
         _ => None,
     };
-    case.violation(guarantee, message, revision, window)
+    Violation::new(guarantee, message, revision, window)
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ fn violation(case: &Case<'_>, message: String, operation: &Operation) -> Violati
     let before = compactions.filter(|found| found.invoked.order < operation.completed.order);
     let before: Vec<String> = before.map(describe::operation).collect();
     window.extend(before.into_iter().rev().take(6));
-    case.violation(GUARANTEE, message, None, window)
+    Violation::new(GUARANTEE, message, None, window)
 }
 
 /// Reports a watch that received events or stayed open although its start revision was already compacted.
@@ -56,12 +56,12 @@ pub(crate) fn watched(case: &Case<'_>, watch: &Watch<'_>) -> Option<Violation> {
     if let Some((stamp, event)) = watch.told().next() {
         let message = format!("a watch from revision {first} was told of events, though {low} was compacted");
         let revision = Some(event.kv.mod_revision);
-        return Some(watch.violation(case, GUARANTEE, message, revision, stamp.order));
+        return Some(watch.violation(GUARANTEE, message, revision, stamp.order));
     }
     let stayed = watch.drained && watch.canceled.is_none() && watch.leaving.is_none();
     stayed.then(|| {
         let message = format!("a watch from revision {first} did not end, though {low} was compacted");
-        watch.violation(case, GUARANTEE, message, Some(first), u64::MAX)
+        watch.violation(GUARANTEE, message, Some(first), u64::MAX)
     })
 }
 

@@ -21,7 +21,7 @@ pub(crate) fn counts(case: &Case<'_>) -> Vec<Violation> {
         for (range, answer) in pairs {
             if let Some(message) = disagreement(range, answer) {
                 let window = vec![describe::operation(operation)];
-                violations.push(case.violation("counts", message, Some(answer.revision), window));
+                violations.push(Violation::new("counts", message, Some(answer.revision), window));
             }
         }
     }

@@ -17,7 +17,7 @@ pub(crate) fn durable(case: &Case<'_>, model: &Model) -> Vec<Violation> {
     case.judged("durable", expected.len());
     let mut violations = Vec::new();
     let mut wrong = |message: String, of: i64| {
-        violations.push(case.violation("durable", message, Some(of), Vec::new()));
+        violations.push(Violation::new("durable", message, Some(of), Vec::new()));
     };
     for pair in &expected {
         match found.get(&pair.key) {

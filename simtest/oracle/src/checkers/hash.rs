@@ -36,7 +36,7 @@ fn hash(
     }
     let wrong = |message: String| {
         let window = vec![describe::operation(operation)];
-        Some(case.violation(GUARANTEE, message, Some(hash_revision), window))
+        Some(Violation::new(GUARANTEE, message, Some(hash_revision), window))
     };
     let is_asked = if asked == 0 { hash_revision <= revision } else { hash_revision == asked };
     if !is_asked {

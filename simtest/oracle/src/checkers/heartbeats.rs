@@ -31,7 +31,7 @@ pub(crate) fn heartbeats(case: &Case<'_>) -> Vec<Violation> {
     for operation in operations.iter().filter(|operation| is_first_class(&operation.request)) {
         if operation.outcome == Outcome::Refused(refuse::too_many_requests()) {
             let message = "a request of the first class was shed".to_owned();
-            violations.push(case.violation(GUARANTEE, message, None, vec![describe::operation(operation)]));
+            violations.push(Violation::new(GUARANTEE, message, None, vec![describe::operation(operation)]));
         }
     }
     let has_succeeded = |outcome: &Outcome| matches!(outcome, Outcome::Answered(_));
@@ -61,7 +61,7 @@ pub(super) fn late_in_storm(
             format!("{count} of {all} puts under {prefix} in the storm failed or took more than {bound:?}");
         let line =
             |late: &&Operation| format!("until {:?}: {}", late.completed.time, describe::operation(late));
-        case.violation(guarantee, message, None, late.iter().take(6).map(line).collect())
+        Violation::new(guarantee, message, None, late.iter().take(6).map(line).collect())
     })
 }
 

@@ -8,7 +8,7 @@ use crate::history::Outcome;
 
 pub(crate) fn liveness(case: &Case<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
-    let wrong = |message: String, window| case.violation("liveness", message, None, window);
+    let wrong = |message: String, window| Violation::new("liveness", message, None, window);
     let faults_end = case.options.faults_end;
     let due = if faults_end.is_zero() { Duration::ZERO } else { faults_end + case.options.recovery };
     for operation in &case.history.operations {

@@ -50,6 +50,9 @@ use facts::{Bounds, Compactions};
 use leases::book::Book;
 pub(crate) use quota::HardQuota;
 
+/// Maximum number of violations reported for each guarantee.
+const VIOLATIONS_MAX: usize = 5;
+
 /// The conditions of a run, which determine what the checkers tolerate.
 #[derive(Debug, Clone)]
 pub struct Options {
@@ -58,8 +61,6 @@ pub struct Options {
     pub faults_end: Duration,
     /// How long after the faults' end a request may still fail.
     pub recovery: Duration,
-    /// How late a lease may expire when there are no faults.
-    pub lease_grace: Duration,
     /// Whether clients used several members. A lagging member may serve non-linearizable requests from stale
     /// state, and starts a watch without a start revision at its own current revision.
     pub several_members: bool,
@@ -71,8 +72,6 @@ pub struct Options {
     pub members_change: bool,
     /// The server's request size limit in bytes; `None` if unknown.
     pub request_bytes_max: Option<usize>,
-    /// Maximum number of violations reported for each guarantee.
-    pub violations_max: usize,
 }
 
 impl Default for Options {
@@ -80,13 +79,11 @@ impl Default for Options {
         Options {
             faults_end: Duration::ZERO,
             recovery: Duration::from_secs(10),
-            lease_grace: Duration::from_secs(5),
             several_members: false,
             full: Vec::new(),
             has_quota: false,
             members_change: false,
             request_bytes_max: None,
-            violations_max: 5,
         }
     }
 }
@@ -128,6 +125,17 @@ pub struct Violation {
     pub window: Vec<String>,
 }
 
+impl Violation {
+    fn new(
+        guarantee: &'static str,
+        message: String,
+        revision: Option<i64>,
+        window: Vec<String>,
+    ) -> Violation {
+        Violation { guarantee, message, revision, window }
+    }
+}
+
 /// Runs all checkers on `history` and returns the violations.
 #[must_use]
 pub fn check_all(history: &History, options: &Options) -> Vec<Violation> {
@@ -154,7 +162,7 @@ pub fn check_linearizable(history: &History, before: Vec<KeyValue>) -> (Vec<Viol
     violations.extend(real_time::real_time(&case, &replayed));
     violations.extend(answers::answers(&case, &model, &replayed));
     violations.extend(revisions::dense(&case));
-    (few_of_each(violations, case.options.violations_max), replayed.found.len())
+    (few_of_each(violations), replayed.found.len())
 }
 
 /// The input of the checkers: one window's history and the facts derived from it.
@@ -224,16 +232,6 @@ impl Case<'_> {
     /// Adds `things` to the number of checks performed for `guarantee`.
     pub(crate) fn judged(&self, guarantee: &'static str, things: usize) {
         *self.judged.borrow_mut().entry(guarantee).or_default() += things as u64;
-    }
-
-    pub(crate) fn violation(
-        &self,
-        guarantee: &'static str,
-        message: String,
-        revision: Option<i64>,
-        window: Vec<String>,
-    ) -> Violation {
-        Violation { guarantee, message, revision, window }
     }
 }
 
@@ -328,11 +326,9 @@ impl Judge {
         let Case { compactions, book, judged, .. } = case;
         self.judged = judged.into_inner();
         self.carried = Some(Carried { model, compactions, book, pending, end: history.ended.order });
-        few_of_each(violations, self.options.violations_max)
+        few_of_each(violations)
     }
-}
 
-impl Judge {
     /// The number of checks so far for each guarantee. A guarantee with none was not exercised.
     #[must_use]
     pub fn judged(&self) -> &Judged {
@@ -355,16 +351,13 @@ impl Judge {
     }
 }
 
-/// Keeps at most `most` violations of each guarantee.
-fn few_of_each(violations: Vec<Violation>, most: usize) -> Vec<Violation> {
+/// Keeps at most [`VIOLATIONS_MAX`] violations of each guarantee.
+fn few_of_each(mut violations: Vec<Violation>) -> Vec<Violation> {
     let mut counts: BTreeMap<&'static str, usize> = BTreeMap::new();
-    let mut few = Vec::new();
-    for violation in violations {
+    violations.retain(|violation| {
         let count = counts.entry(violation.guarantee).or_default();
         *count += 1;
-        if *count <= most {
-            few.push(violation);
-        }
-    }
-    few
+        *count <= VIOLATIONS_MAX
+    });
+    violations
 }

@@ -13,7 +13,7 @@ pub(crate) fn modest_client(case: &Case<'_>) -> Vec<Violation> {
     let puts = case.history.operations.iter().filter(|put| puts_under(&put.request, MODEST_PREFIX));
     let shed = puts.filter(|put| put.outcome == Outcome::Refused(refuse::too_many_requests())).map(|put| {
         let message = "a put of the modest client was shed".to_owned();
-        case.violation(GUARANTEE, message, None, vec![describe::operation(put)])
+        Violation::new(GUARANTEE, message, None, vec![describe::operation(put)])
     });
     // Unlike a heartbeat, this put first waits for room in the write window, until the current commit ends.
     // It may not use the space reserve either.

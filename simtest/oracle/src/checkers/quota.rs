@@ -47,7 +47,7 @@ pub(crate) fn quota(case: &Case<'_>, model: &Model, replayed: &Replayed) -> Vec<
                 "{:?} grew to {bytes} bytes in {keys} keys; its quota allows {} bytes in {} keys",
                 quota.prefix, quota.bytes_max, quota.keys_max
             );
-            violations.push(case.violation(
+            violations.push(Violation::new(
                 GUARANTEE,
                 message,
                 Some(revision),

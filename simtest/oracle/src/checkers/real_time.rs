@@ -42,7 +42,7 @@ pub(crate) fn real_time(case: &Case<'_>, replayed: &Replayed) -> Vec<Violation> 
 fn violation(case: &Case<'_>, message: String, operation: &Operation, revision: i64) -> Violation {
     let mut window = vec![describe::operation(operation)];
     window.extend(describe::window(case.history, operation.invoked.order, operation.completed.order));
-    case.violation("real_time", message, Some(revision), window)
+    Violation::new("real_time", message, Some(revision), window)
 }
 
 #[cfg(test)]

@@ -70,7 +70,7 @@ pub(crate) fn replay(
                     acknowledged(case, model, operation, seen.map(|(_, events)| &events[..]));
                 violations.extend(found);
                 if seen.is_none() && revision < told {
-                    violations.push(case.violation(
+                    violations.push(Violation::new(
                         "complete",
                         format!(
                             "the watch over all keys from the beginning was not told of revision {revision}"
@@ -98,16 +98,14 @@ pub(crate) fn replay(
                         replayed.found.push((operation, revision));
                     }
                     Some(Cause::Lease(lease)) => replayed.ended.push((lease, revision, *stamp)),
-                    None => violations.push(
-                        case.violation(
-                            GUARANTEE,
-                            format!("nobody asked for what revision {revision} did"),
-                            Some(revision),
-                            std::iter::once(describe::events(revision, events))
-                                .chain(describe::window(history, stamp.order.saturating_sub(20), stamp.order))
-                                .collect(),
-                        ),
-                    ),
+                    None => violations.push(Violation::new(
+                        GUARANTEE,
+                        format!("nobody asked for what revision {revision} did"),
+                        Some(revision),
+                        std::iter::once(describe::events(revision, events))
+                            .chain(describe::window(history, stamp.order.saturating_sub(20), stamp.order))
+                            .collect(),
+                    )),
                 }
                 with_previous(model, events)
             }
@@ -115,7 +113,7 @@ pub(crate) fn replay(
             (None, None) => break,
         };
         if events.is_empty() {
-            violations.push(case.violation(
+            violations.push(Violation::new(
                 GUARANTEE,
                 format!("revision {revision} is of a write that has nothing to change"),
                 Some(revision),
@@ -178,7 +176,7 @@ fn acknowledged(
     if let Some(seen) = seen {
         window.push(format!("the witness saw {}", describe::events(revision, seen)));
     }
-    violations.push(case.violation(
+    violations.push(Violation::new(
         GUARANTEE,
         format!("a write at revision {revision} did not do, or did not answer, what it has to"),
         Some(revision),

@@ -17,7 +17,7 @@ pub(crate) fn unique(case: &Case<'_>) -> Vec<Violation> {
         if let Some(other) = claims.insert(revision, operation) {
             let message = format!("two writes were told revision {revision}");
             let window = vec![describe::operation(other), describe::operation(operation)];
-            violations.push(case.violation("revisions_unique", message, Some(revision), window));
+            violations.push(Violation::new("revisions_unique", message, Some(revision), window));
         }
     }
     violations
@@ -46,7 +46,7 @@ pub(crate) fn dense(case: &Case<'_>) -> Option<Violation> {
             let message =
                 format!("revision {missing} changed nothing: neither a write nor the witness has it");
             let window = vec![before.1, line];
-            return Some(case.violation("revisions_dense", message, Some(missing), window));
+            return Some(Violation::new("revisions_dense", message, Some(missing), window));
         }
         before = (revision, line);
     }
@@ -68,7 +68,7 @@ pub(crate) fn never_back(case: &Case<'_>) -> Vec<Violation> {
         if revision < before.0 {
             let message = format!("a client was told revision {revision} after {}", before.0);
             let window = vec![describe::operation(before.1), describe::operation(operation)];
-            violations.push(case.violation("revisions_never_back", message, Some(revision), window));
+            violations.push(Violation::new("revisions_never_back", message, Some(revision), window));
         }
         *before = (revision, operation);
     }

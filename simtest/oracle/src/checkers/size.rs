@@ -26,7 +26,7 @@ pub(crate) fn sizes(case: &Case<'_>) -> Vec<Violation> {
         case.judged("size", 1);
         if let Some(what) = wrong {
             let message = format!("a request of {len} bytes {what}; {most} may come");
-            violations.push(case.violation("size", message, None, vec![describe::operation(operation)]));
+            violations.push(Violation::new("size", message, None, vec![describe::operation(operation)]));
         }
     }
     violations

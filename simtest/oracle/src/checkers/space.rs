@@ -24,7 +24,7 @@ pub(crate) fn space(case: &Case<'_>) -> Vec<Violation> {
             && !(alarms.iter().all(|(_, is_space)| *is_space) && may_be_full(case, &full, operation))
         {
             let message = "an alarm without a reason".to_owned();
-            violations.push(case.violation("space", message, None, vec![describe::operation(operation)]));
+            violations.push(Violation::new("space", message, None, vec![describe::operation(operation)]));
         }
         let Outcome::Refused(refusal) = &operation.outcome else { continue };
         if *refusal != refuse::no_space() {
@@ -45,7 +45,7 @@ pub(crate) fn space(case: &Case<'_>) -> Vec<Violation> {
             continue;
         };
         let message = format!("refused for want of space, but {reason}");
-        violations.push(case.violation("space", message, None, vec![describe::operation(operation)]));
+        violations.push(Violation::new("space", message, None, vec![describe::operation(operation)]));
     }
     violations
 }

@@ -23,7 +23,7 @@ pub(crate) fn status(case: &Case<'_>) -> Vec<Violation> {
         };
         case.judged(GUARANTEE, 1);
         if let Some(message) = wrong {
-            violations.push(case.violation(GUARANTEE, message, None, vec![describe::operation(operation)]));
+            violations.push(Violation::new(GUARANTEE, message, None, vec![describe::operation(operation)]));
         }
     }
     violations

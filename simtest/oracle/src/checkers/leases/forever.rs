@@ -6,6 +6,9 @@ use crate::checkers::leases::book::{Life, Sighting, seconds};
 use crate::checkers::leases::violation;
 use crate::checkers::{Case, Violation};
 
+/// How late a lease may expire when there are no faults.
+const GRACE: Duration = Duration::from_secs(5);
+
 /// Reports leases that were seen, or still had keys, too long after their deadline.
 pub(crate) fn forever(case: &Case<'_>, sightings: &[Sighting]) -> Vec<Violation> {
     let mut violations = Vec::new();
@@ -30,7 +33,7 @@ pub(crate) fn forever(case: &Case<'_>, sightings: &[Sighting]) -> Vec<Violation>
 
 /// The time by which the lease must have expired. Faults pause the lease clock and may restart the TTL.
 fn limit(case: &Case<'_>, life: &Life) -> Duration {
-    life.end.max(case.options.faults_end + seconds(life.ttl)) + case.options.lease_grace
+    life.end.max(case.options.faults_end + seconds(life.ttl)) + GRACE
 }
 
 #[cfg(test)]

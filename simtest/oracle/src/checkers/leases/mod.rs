@@ -40,5 +40,5 @@ fn violation(case: &Case<'_>, guarantee: &'static str, message: String, lease: i
     });
     let mut window: Vec<String> = about.map(describe::operation).collect();
     window.extend(describe::window(case.history, at.order, at.order));
-    case.violation(guarantee, message, None, window)
+    Violation::new(guarantee, message, None, window)
 }

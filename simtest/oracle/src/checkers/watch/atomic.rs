@@ -16,11 +16,11 @@ pub(crate) fn atomic(case: &Case<'_>, watch: &Watch<'_>) -> Option<Violation> {
             && !cut
         {
             let message = format!("the events of revision {revision} came in two messages");
-            return Some(watch.violation(case, "watch_atomic", message, Some(revision), stamp.order));
+            return Some(watch.violation("watch_atomic", message, Some(revision), stamp.order));
         }
         if message.fragment && !watch.create.fragment {
             let message = "a fragment came that was not asked for".to_owned();
-            return Some(watch.violation(case, "watch_atomic", message, Some(first), stamp.order));
+            return Some(watch.violation("watch_atomic", message, Some(first), stamp.order));
         }
         before = Some((last, message.fragment));
     }

@@ -26,7 +26,7 @@ pub(crate) fn complete(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Opt
         let low = if case.options.several_members { answer.revision.min(known) } else { known } + 1;
         if let Some(revision) = first_told.filter(|revision| *revision < low) {
             let message = format!("a watch from now on was told of revision {revision}, which was before");
-            return Some(watch.violation(case, GUARANTEE, message, Some(revision), created.order));
+            return Some(watch.violation(GUARANTEE, message, Some(revision), created.order));
         }
         first_told.map_or(after, |revision| revision.min(after))
     };
@@ -47,7 +47,7 @@ pub(crate) fn complete(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Opt
             ),
             _ => format!("an event of revision {revision} on {:?} came that was not due", event.kv.key),
         };
-        return Some(watch.violation(case, GUARANTEE, found, Some(revision), stamp.order));
+        return Some(watch.violation(GUARANTEE, found, Some(revision), stamp.order));
     }
     let missing = due.next()?;
     let revision = missing.kv.mod_revision;
@@ -58,7 +58,7 @@ pub(crate) fn complete(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Opt
         "the event of revision {revision} on {:?} is missing, though due at {horizon}",
         missing.kv.key
     );
-    Some(watch.violation(case, GUARANTEE, message, Some(revision), u64::MAX))
+    Some(watch.violation(GUARANTEE, message, Some(revision), u64::MAX))
 }
 
 /// The revision up to which the watch must have received all events.

@@ -11,7 +11,7 @@ const GUARANTEE: &str = "watch_created";
 /// Checks the response to the create request of `watch`.
 pub(crate) fn created(case: &Case<'_>, watch: &Watch<'_>) -> Option<Violation> {
     let (stamp, answer) = watch.created?;
-    let wrong = |message: String| Some(watch.violation(case, GUARANTEE, message, None, stamp.order));
+    let wrong = |message: String| Some(watch.violation(GUARANTEE, message, None, stamp.order));
     case.judged(GUARANTEE, 1);
     let high = case.bounds.high(stamp.order);
     if answer.revision > high {
@@ -61,7 +61,7 @@ fn refusal(watch: &Watch<'_>) -> Option<&'static str> {
 /// Checks that `watch` was canceled for a valid reason.
 pub(crate) fn ended(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Option<Violation> {
     let (stamp, end) = watch.canceled?;
-    let wrong = |message: String| Some(watch.violation(case, GUARANTEE, message, None, stamp.order));
+    let wrong = |message: String| Some(watch.violation(GUARANTEE, message, None, stamp.order));
     if end.compact_revision == 0 {
         let asked = watch.leaving.is_some_and(|asked| asked < stamp);
         return if asked { None } else { wrong("ended, which nobody had asked for".to_owned()) };
@@ -87,10 +87,10 @@ pub(crate) fn ended(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Option
 }
 
 /// Reports the messages that belong to no watch.
-pub(crate) fn strays(case: &Case<'_>, strays: &[Stray<'_>]) -> Vec<Violation> {
+pub(crate) fn strays(strays: &[Stray<'_>]) -> Vec<Violation> {
     let line = |stray: &Stray<'_>| vec![describe::message(&stray.stamp, stray.message)];
     let text = || "a message came for a watch that there is not".to_owned();
-    strays.iter().map(|stray| case.violation(GUARANTEE, text(), None, line(stray))).collect()
+    strays.iter().map(|stray| Violation::new(GUARANTEE, text(), None, line(stray))).collect()
 }
 
 #[cfg(test)]

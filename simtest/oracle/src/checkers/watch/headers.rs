@@ -14,7 +14,7 @@ pub(crate) fn headers(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Opti
         let next = watch.due(model, last + 1).next().map_or(i64::MAX, |event| event.kv.mod_revision);
         (!(last..next).contains(&header)).then(|| {
             let text = format!("header {header} came with the events up to {last}; the next is at {next}");
-            watch.violation(case, GUARANTEE, text, Some(header), stamp.order)
+            watch.violation(GUARANTEE, text, Some(header), stamp.order)
         })
     })
 }

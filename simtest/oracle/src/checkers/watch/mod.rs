@@ -189,7 +189,6 @@ impl<'a> Watch<'a> {
     /// Builds a violation whose context is this watch's messages around the moment `at`.
     pub(crate) fn violation(
         &self,
-        case: &Case<'_>,
         guarantee: &'static str,
         message: String,
         revision: Option<i64>,
@@ -207,14 +206,14 @@ impl<'a> Watch<'a> {
         if let Some((stamp, message)) = &self.canceled {
             window.push(describe::message(stamp, message));
         }
-        case.violation(guarantee, message, revision, window)
+        Violation::new(guarantee, message, revision, window)
     }
 }
 
 /// Runs all watch checkers.
 pub(crate) fn check(case: &Case<'_>, model: &Model, checks_headers: bool) -> Vec<Violation> {
     let (watches, strays) = take_apart(case.history);
-    let mut violations = created::strays(case, &strays);
+    let mut violations = created::strays(&strays);
     for watch in &watches {
         violations.extend(compaction::watched(case, watch));
         violations.extend(created::created(case, watch));

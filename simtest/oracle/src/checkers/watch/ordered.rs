@@ -11,7 +11,7 @@ pub(crate) fn ordered(case: &Case<'_>, watch: &Watch<'_>) -> Option<Violation> {
         let revision = event.kv.mod_revision;
         if revision < newest {
             let message = format!("an event of revision {revision} came after one of {newest}");
-            return Some(watch.violation(case, "watch_ordered", message, Some(revision), stamp.order));
+            return Some(watch.violation("watch_ordered", message, Some(revision), stamp.order));
         }
         newest = revision;
     }

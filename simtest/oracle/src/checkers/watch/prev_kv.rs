@@ -23,7 +23,7 @@ pub(crate) fn prev_kv(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Opti
             let told = &event.prev_kv;
             let message =
                 format!("revision {revision} came with {told:?} as it was, where it was {expected:?}");
-            return Some(watch.violation(case, "watch_prev_kv", message, Some(revision), stamp.order));
+            return Some(watch.violation("watch_prev_kv", message, Some(revision), stamp.order));
         }
     }
     None

@@ -14,14 +14,14 @@ pub(crate) fn progress(case: &Case<'_>, watch: &Watch<'_>) -> Option<Violation> 
             if message.revision > high {
                 let text =
                     format!("progress to revision {} when there was none after {high} yet", message.revision);
-                return Some(watch.violation(case, GUARANTEE, text, Some(message.revision), stamp.order));
+                return Some(watch.violation(GUARANTEE, text, Some(message.revision), stamp.order));
             }
             promised = promised.max(message.revision);
         }
         if let Some(event) = message.events.iter().find(|event| event.kv.mod_revision <= promised) {
             let revision = event.kv.mod_revision;
             let text = format!("an event of revision {revision} came after progress to {promised}");
-            return Some(watch.violation(case, GUARANTEE, text, Some(revision), stamp.order));
+            return Some(watch.violation(GUARANTEE, text, Some(revision), stamp.order));
         }
     }
     None

@@ -31,7 +31,7 @@ pub(super) fn across(
         }) {
             let revision = event.kv.mod_revision;
             let message = format!("a watch that went on from revision {first} was told of {revision} again");
-            violations.push(to.violation(case, guarantee, message, Some(revision), stamp.order));
+            violations.push(to.violation(guarantee, message, Some(revision), stamp.order));
             continue;
         }
         // No matching event may lie between the old watch's last event and the new watch's start revision.
@@ -44,7 +44,7 @@ pub(super) fn across(
         if let Some(event) = skipped {
             let revision = event.kv.mod_revision;
             let message = format!("a watch went on from revision {first} and was never told of {revision}");
-            violations.push(from.violation(case, guarantee, message, Some(revision), u64::MAX));
+            violations.push(from.violation(guarantee, message, Some(revision), u64::MAX));
         }
     }
     violations

@@ -13,7 +13,7 @@ pub(crate) fn unique(case: &Case<'_>, watch: &Watch<'_>) -> Option<Violation> {
         let revision = event.kv.mod_revision;
         if !told.insert((revision, &event.kv.key)) {
             let message = format!("the event of revision {revision} on {:?} came twice", event.kv.key);
-            return Some(watch.violation(case, "watch_unique", message, Some(revision), stamp.order));
+            return Some(watch.violation("watch_unique", message, Some(revision), stamp.order));
         }
     }
     None
