@@ -23,7 +23,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Response, Status, Streaming};
 
 use raft::request::{Member, OwnedRange, RangeChange};
 
@@ -183,7 +183,26 @@ impl Client {
     /// # Errors
     /// As [`Client::ask`].
     pub async fn members(&mut self, request: &MemberRequest) -> Result<Cluster, Refusal> {
-        let (header, members) = self.call_cluster(request).await.map_err(|status| refusal(&status))?;
+        let (header, members) = match request.clone() {
+            MemberRequest::List => {
+                let request = pb::MemberListRequest { linearizable: true };
+                let answer = received(self.cluster.member_list(request).await)?;
+                (answer.header, answer.members)
+            }
+            MemberRequest::Add { peer_url, is_learner } => {
+                let request = pb::MemberAddRequest { peer_ur_ls: vec![peer_url], is_learner };
+                let answer = received(self.cluster.member_add(request).await)?;
+                (answer.header, answer.members)
+            }
+            MemberRequest::Remove { id } => {
+                let answer = received(self.cluster.member_remove(pb::MemberRemoveRequest { id }).await)?;
+                (answer.header, answer.members)
+            }
+            MemberRequest::Promote { id } => {
+                let answer = received(self.cluster.member_promote(pb::MemberPromoteRequest { id }).await)?;
+                (answer.header, answer.members)
+            }
+        };
         Ok(Cluster {
             id: header.unwrap_or_default().cluster_id,
             members: members.into_iter().map(decode::member).collect(),
@@ -194,39 +213,12 @@ impl Client {
         self.maintenance.move_leader(pb::MoveLeaderRequest { target_id }).await.map(drop)
     }
 
-    async fn call_cluster(
-        &mut self,
-        request: &MemberRequest,
-    ) -> Result<(Option<pb::ResponseHeader>, Vec<pb::Member>), Status> {
-        Ok(match request.clone() {
-            MemberRequest::List => {
-                let request = pb::MemberListRequest { linearizable: true };
-                let answer = self.cluster.member_list(request).await?.into_inner();
-                (answer.header, answer.members)
-            }
-            MemberRequest::Add { peer_url, is_learner } => {
-                let request = pb::MemberAddRequest { peer_ur_ls: vec![peer_url], is_learner };
-                let answer = self.cluster.member_add(request).await?.into_inner();
-                (answer.header, answer.members)
-            }
-            MemberRequest::Remove { id } => {
-                let answer = self.cluster.member_remove(pb::MemberRemoveRequest { id }).await?.into_inner();
-                (answer.header, answer.members)
-            }
-            MemberRequest::Promote { id } => {
-                let answer = self.cluster.member_promote(pb::MemberPromoteRequest { id }).await?.into_inner();
-                (answer.header, answer.members)
-            }
-        })
-    }
-
     /// Lists the key ranges and the raft groups that own them.
     ///
     /// # Errors
     /// As [`Client::ask`].
     pub async fn ranges(&mut self) -> Result<Vec<OwnedRange>, Refusal> {
-        let listed = self.groups.range_list(keelsonpb::RangeListRequest {}).await;
-        listed.map(|listed| decode::ranges(listed.into_inner())).map_err(|status| refusal(&status))
+        received(self.groups.range_list(keelsonpb::RangeListRequest {}).await).map(decode::ranges)
     }
 
     /// Splits, merges or moves a range, and returns the resulting ranges.
@@ -241,21 +233,12 @@ impl Client {
                 self.groups.range_move(keelsonpb::RangeMoveRequest { key, group }).await
             }
         };
-        changed.map(|changed| decode::ranges(changed.into_inner())).map_err(|status| refusal(&status))
-    }
-
-    /// The members that are voters in every raft group, according to the serving member.
-    ///
-    /// # Errors
-    /// As [`Client::ask`].
-    pub async fn voters(&mut self) -> Result<BTreeSet<u64>, Refusal> {
-        Ok(self.voters_by_group().await?.into_iter().reduce(|all, more| &all & &more).unwrap_or_default())
+        received(changed).map(decode::ranges)
     }
 
     /// The voters of each raft group.
     pub(crate) async fn voters_by_group(&mut self) -> Result<Vec<BTreeSet<u64>>, Refusal> {
-        let listed = self.groups.group_list(keelsonpb::GroupListRequest {}).await;
-        let groups = listed.map_err(|status| refusal(&status))?.into_inner().groups;
+        let groups = received(self.groups.group_list(keelsonpb::GroupListRequest {}).await)?.groups;
         Ok(groups.into_iter().map(|group| group.voters.into_iter().collect()).collect())
     }
 
@@ -264,8 +247,7 @@ impl Client {
     /// # Errors
     /// As [`Client::ask`].
     pub async fn add_group(&mut self) -> Result<u32, Refusal> {
-        let added = self.groups.group_add(keelsonpb::GroupAddRequest {}).await;
-        added.map(|added| added.into_inner().group).map_err(|status| refusal(&status))
+        Ok(received(self.groups.group_add(keelsonpb::GroupAddRequest {}).await)?.group)
     }
 
     /// The running raft groups, according to the serving member.
@@ -273,8 +255,7 @@ impl Client {
     /// # Errors
     /// As [`Client::ask`].
     pub async fn groups(&mut self) -> Result<Vec<u32>, Refusal> {
-        let listed = self.groups.group_list(keelsonpb::GroupListRequest {}).await;
-        let groups = listed.map_err(|status| refusal(&status))?.into_inner().groups;
+        let groups = received(self.groups.group_list(keelsonpb::GroupListRequest {}).await)?.groups;
         Ok(groups.iter().map(|status| status.group).collect())
     }
 
@@ -283,8 +264,7 @@ impl Client {
     /// # Errors
     /// As [`Client::ask`].
     pub async fn retire_group(&mut self, group: u32) -> Result<(), Refusal> {
-        let retired = self.groups.group_retire(keelsonpb::GroupRetireRequest { group }).await;
-        retired.map(drop).map_err(|status| refusal(&status))
+        received(self.groups.group_retire(keelsonpb::GroupRetireRequest { group }).await).map(drop)
     }
 
     /// Renews a lease once, on a new stream.
@@ -303,11 +283,10 @@ impl Client {
     /// As [`Client::ask`].
     pub async fn renewals(&mut self, first: i64) -> Result<RenewalLink, Refusal> {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let link = |receiver| RenewalLink { sender: sender.clone(), receiver };
         // This cannot fail, because the receiver is still in scope.
         let _ = sender.send(pb::LeaseKeepAliveRequest { id: first });
-        let answered = self.lease.lease_keep_alive(UnboundedReceiverStream::new(receiver)).await;
-        answered.map(|answered| link(answered.into_inner())).map_err(|status| refusal(&status))
+        let receiver = received(self.lease.lease_keep_alive(UnboundedReceiverStream::new(receiver)).await)?;
+        Ok(RenewalLink { sender, receiver })
     }
 
     /// Opens a watch stream and sends `first`. Servers do not respond before the first request.
@@ -331,8 +310,7 @@ impl Client {
         if requires_leader {
             request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
         }
-        let answered = self.watch.watch(request).await;
-        let receiver = answered.map_err(|status| refusal(&status))?.into_inner();
+        let receiver = received(self.watch.watch(request).await)?;
         Ok(WatchLink { sender, receiver })
     }
 }
@@ -356,11 +334,7 @@ impl WatchLink {
     /// # Errors
     /// If the stream has ended or failed.
     pub async fn receive(&mut self) -> Result<WatchMessage, Refusal> {
-        match self.receiver.message().await {
-            Ok(Some(message)) => Ok(decode::watch(message)),
-            Ok(None) => Err(lost("the stream ended")),
-            Err(status) => Err(refusal(&status)),
-        }
+        next_message(&mut self.receiver).await.map(decode::watch)
     }
 }
 
@@ -383,12 +357,17 @@ impl RenewalLink {
     /// # Errors
     /// If the stream has ended or failed.
     pub async fn receive(&mut self) -> Result<(i64, Answer), Refusal> {
-        match self.receiver.message().await {
-            Ok(Some(answer)) => Ok((answer.id, decode::keep_alive(answer))),
-            Ok(None) => Err(lost("the stream ended")),
-            Err(status) => Err(refusal(&status)),
-        }
+        next_message(&mut self.receiver).await.map(|answer| (answer.id, decode::keep_alive(answer)))
     }
+}
+
+fn received<T>(response: Result<Response<T>, Status>) -> Result<T, Refusal> {
+    response.map(Response::into_inner).map_err(|status| refusal(&status))
+}
+
+/// Waits for the next message. The end of the stream is an error.
+async fn next_message<T>(stream: &mut Streaming<T>) -> Result<T, Refusal> {
+    stream.message().await.map_err(|status| refusal(&status))?.ok_or_else(|| lost("the stream ended"))
 }
 
 /// An `Unavailable` error, which leaves the request's outcome unknown.

@@ -10,9 +10,9 @@ use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::watch;
 use tonic::Code;
 
-use crate::client::Client;
+use crate::client::{Client, WatchLink, lost};
 use crate::history::{Clock, Operation, Outcome};
-use crate::op::{Answer, Range, Refusal, Request, Txn};
+use crate::op::{Answer, Range, Refusal, Request, Txn, WatchRequest};
 use crate::workload::knowledge::Knowledge;
 use crate::workload::kubernetes::Habits;
 use crate::workload::{Options, Profile, mixed};
@@ -40,16 +40,35 @@ pub(crate) enum Work {
     Given(std::vec::IntoIter<u64>),
 }
 
-/// A client that sends the profile's requests one at a time.
-pub(crate) struct Asker {
+/// What each task of a run has: its connections, and the state that all share.
+pub(crate) struct Agent {
+    /// The client's id in the history.
     pub(crate) client: u32,
     /// One gRPC client for each channel.
     pub(crate) members: Vec<Client>,
-    pub(crate) profile: Profile,
-    pub(crate) work: Work,
     pub(crate) known: Arc<Mutex<Knowledge>>,
     pub(crate) clock: Clock,
     pub(crate) options: Options,
+}
+
+impl Agent {
+    /// Sends `request` to `member` once, and records it.
+    pub(super) async fn ask(&mut self, member: usize, request: Request) -> Operation {
+        ask(&mut self.members[member], self.client, &self.clock, self.options.request_timeout, request).await
+    }
+
+    /// Opens a watch stream to `member` within the request timeout, and sends `first`.
+    pub(super) async fn watch(&mut self, member: usize, first: &WatchRequest) -> Result<WatchLink, Refusal> {
+        let opened = tokio::time::timeout(self.options.request_timeout, self.members[member].watch(first));
+        opened.await.unwrap_or_else(|_| Err(lost("the stream did not open in time")))
+    }
+}
+
+/// A client that sends the profile's requests one at a time.
+pub(crate) struct Asker {
+    pub(crate) agent: Agent,
+    pub(crate) profile: Profile,
+    pub(crate) work: Work,
 }
 
 impl Asker {
@@ -57,18 +76,18 @@ impl Asker {
     pub(crate) async fn run(mut self) -> Vec<Operation> {
         let mut habits = Habits::default();
         let mut operations = Vec::new();
-        let mut member = self.client as usize % self.members.len();
+        let mut member = self.agent.client as usize % self.agent.members.len();
         while let Some((request, mut random)) = self.next(&mut habits) {
-            let operation = self.ask(member, request).await;
-            self.known.lock().learn(&operation.request, &operation.outcome);
+            let operation = self.agent.ask(member, request).await;
+            self.agent.known.lock().learn(&operation.request, &operation.outcome);
             habits.answered(&operation.request, &operation.outcome);
             let failed = matches!(operation.outcome, Outcome::Unknown(_));
             operations.push(operation);
             if failed {
-                member = (member + 1) % self.members.len();
+                member = (member + 1) % self.agent.members.len();
                 pause(&mut random, BACK_OFF_MAX).await;
-            } else if !self.known.lock().bursts.is_hurried() {
-                pause(&mut random, self.options.pause_max).await;
+            } else if !self.agent.known.lock().bursts.is_hurried() {
+                pause(&mut random, self.agent.options.pause_max).await;
             }
         }
         operations
@@ -76,8 +95,8 @@ impl Asker {
 
     /// The next request, and the generator for the pause after it.
     fn next(&mut self, habits: &mut Habits) -> Option<(Request, StdRng)> {
-        let mut known = self.known.lock();
-        if self.clock.elapsed() >= known.until {
+        let mut known = self.agent.known.lock();
+        if self.agent.clock.elapsed() >= known.until {
             return None;
         }
         let number = match &mut self.work {
@@ -103,10 +122,6 @@ impl Asker {
             Profile::Kubernetes => habits.next(&mut random, &mut known),
         };
         Some((request, random))
-    }
-
-    async fn ask(&mut self, member: usize, request: Request) -> Operation {
-        ask(&mut self.members[member], self.client, &self.clock, self.options.request_timeout, request).await
     }
 }
 

@@ -2,22 +2,20 @@
 //! stream, reconnects if that breaks, and occasionally abandons a lease, which must then expire.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tonic::Code;
 
-use crate::client::{Client, RenewalLink, lost};
-use crate::history::{Clock, Operation, Outcome, Stamp};
+use crate::client::{RenewalLink, lost};
+use crate::history::{Operation, Outcome, Stamp};
 use crate::op::{Answer, Put, Refusal, Request};
 use crate::workload::chance::{permille, value};
-use crate::workload::knowledge::Knowledge;
-use crate::workload::{Options, clients, mixed};
+use crate::workload::clients::Agent;
+use crate::workload::mixed;
 
 /// Number of leases that the client holds at a time.
 const LEASES: usize = 3;
@@ -26,14 +24,9 @@ const LEASES: usize = 3;
 const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(900));
 
 pub(crate) struct Keeper {
-    /// The client's id in the history. Only its renewals overlap in time.
-    pub(crate) client: u32,
-    /// One gRPC client for each channel.
-    pub(crate) members: Vec<Client>,
+    /// Only its renewals overlap in time.
+    pub(crate) agent: Agent,
     pub(crate) random: StdRng,
-    pub(crate) known: Arc<Mutex<Knowledge>>,
-    pub(crate) clock: Clock,
-    pub(crate) options: Options,
     /// This channel closes when the other clients have ended.
     pub(crate) working: watch::Receiver<()>,
 }
@@ -52,7 +45,7 @@ impl Keeper {
                 && !self.renew(&mut link, member, first, &mut leases, &mut operations).await
             {
                 link = None;
-                member = (member + 1) % self.members.len();
+                member = (member + 1) % self.agent.members.len();
             }
             if !leases.is_empty() && permille(&mut self.random, 60) {
                 leases.swap_remove(self.random.random_range(0..leases.len()));
@@ -74,16 +67,14 @@ impl Keeper {
 
     /// Grants a short lease and attaches a key. Returns `None` on failure, although the lease may then exist.
     async fn take_one(&mut self, member: usize, operations: &mut Vec<Operation>) -> Option<i64> {
-        let number = self.known.lock().number();
+        let number = self.agent.known.lock().number();
         let id = mixed::lease_id(number);
         let ttl = self.random.random_range(3..7);
         let key = Bytes::from(format!("kept/{}", self.random.random_range(0..LEASES)));
         let put = Put { key, value: value(number, 0), lease: id, ..Put::default() };
         for request in [Request::Grant { id, ttl }, Request::Put(put)] {
-            let timeout = self.options.request_timeout;
-            let asked =
-                clients::ask(&mut self.members[member], self.client, &self.clock, timeout, request).await;
-            self.known.lock().learn(&asked.request, &asked.outcome);
+            let asked = self.agent.ask(member, request).await;
+            self.agent.known.lock().learn(&asked.request, &asked.outcome);
             let is_answered = matches!(asked.outcome, Outcome::Answered(_));
             operations.push(asked);
             if !is_answered {
@@ -103,15 +94,21 @@ impl Keeper {
         leases: &mut Vec<i64>,
         operations: &mut Vec<Operation>,
     ) -> bool {
-        let mut sent: VecDeque<(i64, Stamp)> = leases.iter().map(|id| (*id, self.clock.now())).collect();
-        let timeout = self.options.request_timeout;
+        let mut sent: VecDeque<(i64, Stamp)> =
+            leases.iter().map(|id| (*id, self.agent.clock.now())).collect();
+        let timeout = self.agent.options.request_timeout;
+        let (client, clock) = (self.agent.client, &self.agent.clock);
+        let renewal = |id, invoked, outcome| {
+            let request = Request::KeepAlive { id };
+            Operation { client, invoked, completed: clock.now(), request, outcome }
+        };
         let renewed = async {
             let link = match link {
                 Some(link) => {
                     link.send(first);
                     link
                 }
-                None => link.insert(self.members[member].renewals(first).await?),
+                None => link.insert(self.agent.members[member].renewals(first).await?),
             };
             leases[1..].iter().for_each(|id| link.send(*id));
             while let Some((id, invoked)) = sent.front().copied() {
@@ -120,13 +117,7 @@ impl Keeper {
                     return Err(lost("a renewal was answered out of its turn"));
                 }
                 sent.pop_front();
-                operations.push(Operation {
-                    client: self.client,
-                    invoked,
-                    completed: self.clock.now(),
-                    request: Request::KeepAlive { id },
-                    outcome: Outcome::Answered(answer),
-                });
+                operations.push(renewal(id, invoked, Outcome::Answered(answer)));
             }
             Ok(())
         };
@@ -140,14 +131,7 @@ impl Keeper {
         };
         for (id, invoked) in sent {
             let outcome = Outcome::Unknown(failure.clone().unwrap_or_else(|| lost("no renewal came")));
-            let (client, completed) = (self.client, self.clock.now());
-            operations.push(Operation {
-                client,
-                invoked,
-                completed,
-                request: Request::KeepAlive { id },
-                outcome,
-            });
+            operations.push(renewal(id, invoked, outcome));
         }
         let is_gone = |id: i64| {
             let last = operations.iter().rev().find(|last| last.request == Request::KeepAlive { id });

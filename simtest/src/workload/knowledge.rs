@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::history::Outcome;
-use crate::op::{Answer, KeyValue, OpAnswer, Put, Request, Txn, TxnOp};
+use crate::op::{Answer, KeyValue, OpAnswer, Put, Range, RangeAnswer, Request, Txn, TxnOp};
 use crate::workload::Bursts;
 
 /// Maximum number of tracked leases. A new one evicts the oldest.
@@ -80,10 +80,7 @@ impl Knowledge {
             (Request::Range(asked) | Request::RangeStream(asked), Answer::Range(answer))
                 if asked.revision == 0 && !asked.keys_only =>
             {
-                self.heard_all(&answer.kvs);
-                if asked.range_end.is_empty() && answer.count == 0 {
-                    self.gone(&asked.key);
-                }
+                self.heard(asked, answer);
             }
             (Request::Put(put), Answer::Put(answer)) => self.written(put, answer.revision),
             (Request::Delete(delete), Answer::Delete(answer)) => {
@@ -122,10 +119,7 @@ impl Knowledge {
                 (TxnOp::Put(put), _) => self.written(put, revision),
                 (TxnOp::Delete(delete), _) if delete.range_end.is_empty() => self.gone(&delete.key),
                 (TxnOp::Range(range), OpAnswer::Range(answer)) if range.revision == 0 && !range.keys_only => {
-                    self.heard_all(&answer.kvs);
-                    if range.range_end.is_empty() && answer.count == 0 {
-                        self.gone(&range.key);
-                    }
+                    self.heard(range, answer);
                 }
                 (TxnOp::Txn(inner), OpAnswer::Txn(answer)) => {
                     self.learn_txn(inner, answer.succeeded, &answer.responses, revision);
@@ -135,12 +129,15 @@ impl Knowledge {
         }
     }
 
-    fn heard_all(&mut self, pairs: &[KeyValue]) {
-        for pair in pairs {
+    fn heard(&mut self, range: &Range, answer: &RangeAnswer) {
+        for pair in &answer.kvs {
             let Some(known) = self.place(&pair.key) else { continue };
             if known.as_ref().is_none_or(|known| known.mod_revision <= pair.mod_revision) {
                 *known = Some(pair.clone());
             }
+        }
+        if range.range_end.is_empty() && answer.count == 0 {
+            self.gone(&range.key);
         }
     }
 

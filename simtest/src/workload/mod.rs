@@ -5,7 +5,7 @@
 //! revision of that read.
 //!
 //! READING ORDER
-//! 1. [`run`] and [`Session`].
+//! 1. [`Session`].
 //! 2. `clients`, `keeper`, `streams`, `witness`: the tasks.
 //! 3. `mixed`, `kubernetes`: the request generators.
 //! 4. `knowledge`, `chance`: the generators' inputs.
@@ -42,8 +42,11 @@ use crate::client::Client;
 use crate::history::{Clock, History, Operation, Outcome};
 use crate::op::{Answer, Range, Request};
 pub(crate) use bursts::{Bursts, HOT_KEY};
-use clients::Work;
+use clients::{Agent, Asker, Work};
+use keeper::Keeper;
 use knowledge::Knowledge;
+use streams::Watcher;
+use witness::Witness;
 
 /// Which mix of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
@@ -113,22 +116,14 @@ pub(crate) enum Phase {
     Draining { revision: i64 },
 }
 
-/// Runs `profile` over `channels` and returns what the clients saw.
-///
-/// Channels must reconnect by themselves. After a failure a client switches to the next channel. Time comes
-/// from tokio and randomness from `seed`: in a deterministic runtime the history is a function of the
-/// arguments and the world. The store must have no keys and no leases, and no one else may use it.
-///
-/// If the store is unreachable or not empty, the history has only the initial requests, and no final
-/// revision.
-pub async fn run(
-    channels: Vec<Channel>,
-    profile: Profile,
-    seed: u64,
-    options: Options,
-    operations: Operations,
-) -> History {
-    Session::new(channels, profile, seed, options).run(operations).await
+impl Phase {
+    /// The revision that watches must reach, once the clients have finished.
+    fn ending(self) -> Option<i64> {
+        match self {
+            Phase::Running => None,
+            Phase::Draining { revision } => Some(revision),
+        }
+    }
 }
 
 /// Why a store can't be used for a run.
@@ -152,6 +147,10 @@ impl std::fmt::Display for Unfit {
 impl std::error::Error for Unfit {}
 
 /// A run in windows, each a history of its own that begins where the one before ended.
+///
+/// Channels must reconnect by themselves. After a failure a client switches to the next channel. Time comes
+/// from tokio and randomness from the seed: in a deterministic runtime the history is a function of the
+/// arguments and the world. The store must have no keys and no leases, and no one else may use it.
 #[derive(Debug)]
 pub struct Session {
     channels: Vec<Channel>,
@@ -211,7 +210,8 @@ impl Session {
         self
     }
 
-    /// A run of one window; see [`run`].
+    /// A run of one window. If the store is unreachable or not empty, the history has only the initial
+    /// requests, and no final revision.
     pub(crate) async fn run(mut self, operations: Operations) -> History {
         match self.open().await {
             Ok(()) => self.window(operations).await,
@@ -283,7 +283,8 @@ impl Session {
         let (phase, watching) = watch::channel(Phase::Running);
         let seed = self.seed.wrapping_add(self.windows.wrapping_mul(0x1_0000));
         self.windows += 1;
-        let clients = self.options.clients;
+        let (clients, profile) = (self.options.clients, self.profile);
+        let random = |client: u32| chance::generator(seed, u64::from(client) + 1);
         let mut probe = JoinSet::new();
         if self.profile == Profile::Mixed {
             probe.spawn(clients::probe_unchanged(self.members(), Arc::clone(&self.known)));
@@ -291,25 +292,28 @@ impl Session {
         let mut askers = JoinSet::new();
         for client in 0..clients {
             let work = match &mut given {
-                None => Work::Drawn(Box::new(chance::generator(seed, u64::from(client) + 1))),
+                None => Work::Drawn(Box::new(random(client))),
                 Some(numbers) => Work::Given(numbers.next().unwrap_or_default().into_iter()),
             };
-            askers.spawn(self.asker(client, work).run());
+            askers.spawn(Asker { agent: self.agent(client), profile, work }.run());
         }
         let (working, worked) = watch::channel(());
         let mut keepers = JoinSet::new();
         for number in 0..self.options.keepers {
-            keepers
-                .spawn(self.keeper(clients + self.options.watchers + 2 + number, seed, worked.clone()).run());
+            let client = clients + self.options.watchers + 2 + number;
+            let (agent, random) = (self.agent(client), random(client));
+            keepers.spawn(Keeper { agent, random, working: worked.clone() }.run());
         }
         let readers = self.start_readers(&worked);
         let mut watchers = JoinSet::new();
         for number in 0..self.options.watchers {
             let client = clients + number;
-            let watcher = self.watcher(client, seed, watching.clone());
+            let (agent, random) = (self.agent(client), random(client));
+            let watcher = Watcher { agent, profile, random, phase: watching.clone(), deadline: None };
             watchers.spawn(watcher.run(self.kept.remove(&client)));
         }
-        let witness = tokio::spawn(self.witness(watching).run());
+        let agent = self.agent(clients + self.options.watchers);
+        let witness = tokio::spawn(Witness { agent, phase: watching, next: self.revision + 1 }.run());
         let noise = self.noisy_clients(seed).map(|noise| tokio::spawn(noise.run(worked.clone())));
 
         let mut history = History {
@@ -383,11 +387,9 @@ impl Session {
     /// attempt.
     async fn insist(&mut self, request: Request) -> Option<Answer> {
         let until = self.clock.elapsed() + self.options.settle;
-        let mut members = self.members();
-        let (count, client) = (members.len(), self.options.clients + self.options.watchers + 1);
-        for at in (0..count).cycle() {
-            let timeout = self.options.request_timeout;
-            let asked = clients::ask(&mut members[at], client, &self.clock, timeout, request.clone()).await;
+        let mut agent = self.agent(self.options.clients + self.options.watchers + 1);
+        for at in (0..agent.members.len()).cycle() {
+            let asked = agent.ask(at, request.clone()).await;
             self.asked.push(asked.clone());
             match asked.outcome {
                 Outcome::Answered(answer) => return Some(answer),
@@ -403,28 +405,9 @@ impl Session {
         self.channels.iter().map(|channel| Client::new(channel.clone())).collect()
     }
 
-    fn asker(&self, client: u32, work: Work) -> clients::Asker {
-        clients::Asker {
-            client,
-            members: self.members(),
-            profile: self.profile,
-            work,
-            known: Arc::clone(&self.known),
-            clock: self.clock.clone(),
-            options: self.options.clone(),
-        }
-    }
-
-    fn keeper(&self, client: u32, seed: u64, working: watch::Receiver<()>) -> keeper::Keeper {
-        keeper::Keeper {
-            client,
-            members: self.members(),
-            random: chance::generator(seed, u64::from(client) + 1),
-            known: Arc::clone(&self.known),
-            clock: self.clock.clone(),
-            options: self.options.clone(),
-            working,
-        }
+    fn agent(&self, client: u32) -> Agent {
+        let (known, clock, options) = (Arc::clone(&self.known), self.clock.clone(), self.options.clone());
+        Agent { client, members: self.members(), known, clock, options }
     }
 
     fn start_readers(&self, working: &watch::Receiver<()>) -> JoinSet<Vec<Operation>> {
@@ -447,32 +430,6 @@ impl Session {
             clock: self.clock.clone(),
             options: self.options.clone(),
         })
-    }
-
-    fn watcher(&self, client: u32, seed: u64, phase: watch::Receiver<Phase>) -> streams::Watcher {
-        streams::Watcher {
-            client,
-            members: self.members(),
-            profile: self.profile,
-            random: chance::generator(seed, u64::from(client) + 1),
-            known: Arc::clone(&self.known),
-            clock: self.clock.clone(),
-            options: self.options.clone(),
-            phase,
-        }
-    }
-
-    fn witness(&self, phase: watch::Receiver<Phase>) -> witness::Witness {
-        witness::Witness {
-            client: self.options.clients + self.options.watchers,
-            members: self.members(),
-            known: Arc::clone(&self.known),
-            clock: self.clock.clone(),
-            phase,
-            next: self.revision + 1,
-            request_timeout: self.options.request_timeout,
-            settle: self.options.settle,
-        }
     }
 }
 

@@ -3,21 +3,19 @@
 //! healthy at the end of a window stays open for the next.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::client::{Client, WatchLink, lost};
+use crate::client::WatchLink;
 use crate::history::{Clock, Resumed, Stream, StreamEnd};
 use crate::op::{WatchCreate, WatchMessage, WatchRequest};
 use crate::workload::chance::permille;
-use crate::workload::knowledge::Knowledge;
-use crate::workload::{Options, Phase, Profile, kubernetes, mixed};
+use crate::workload::clients::Agent;
+use crate::workload::{Phase, Profile, kubernetes, mixed};
 
 /// Maximum number of concurrent watches on a stream.
 const WATCHES_MAX: usize = 4;
@@ -29,15 +27,12 @@ const PAUSE_MAX: Duration = Duration::from_millis(80);
 const DRAIN_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) struct Watcher {
-    pub(crate) client: u32,
-    /// One gRPC client for each channel.
-    pub(crate) members: Vec<Client>,
+    pub(crate) agent: Agent,
     pub(crate) profile: Profile,
     pub(crate) random: StdRng,
-    pub(crate) known: Arc<Mutex<Knowledge>>,
-    pub(crate) clock: Clock,
-    pub(crate) options: Options,
     pub(crate) phase: watch::Receiver<Phase>,
+    /// When the client stops waiting for its watches to catch up; `None` until the run ends.
+    pub(crate) deadline: Option<Instant>,
 }
 
 /// What a watching client saw.
@@ -81,10 +76,8 @@ struct Live {
 enum Turn {
     /// Keeps using this stream.
     Stay,
-    /// Closes the stream and opens another.
+    /// Closes the stream, and opens another unless it is drained.
     Leave,
-    /// Stops, because no watch has events outstanding.
-    Done,
 }
 
 impl Watcher {
@@ -92,19 +85,17 @@ impl Watcher {
     pub(crate) async fn run(mut self, mut before: Option<Kept>) -> Watched {
         let (mut streams, mut resumed) = (Vec::new(), Vec::new());
         let mut lives: Vec<Live> = Vec::new();
-        let mut deadline = None;
         loop {
-            let ending = matches!(*self.phase.borrow(), Phase::Draining { .. });
-            let given_up = deadline.is_some_and(|deadline| Instant::now() >= deadline);
+            let ending = self.phase.borrow().ending().is_some();
+            let given_up = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
             if ending && (lives.is_empty() || given_up) {
                 let settled = lives.is_empty();
-                return Watched { client: self.client, streams, resumed, settled, kept: None };
+                return Watched { client: self.agent.client, streams, resumed, settled, kept: None };
             }
             let number = streams.len();
-            let mut kept = None;
-            let (stream, left, links) = match before.take() {
-                Some(before) => self.go_on(before, &mut deadline, &mut kept).await,
-                None => self.stream(std::mem::take(&mut lives), &mut deadline, &mut kept).await,
+            let Open { stream, lives: left, links, kept, .. } = match before.take() {
+                Some(before) => self.go_on(before).await,
+                None => self.stream(std::mem::take(&mut lives)).await,
             };
             lives = left;
             resumed.extend(links.into_iter().map(|(from, to, bookmark)| Resumed {
@@ -115,39 +106,29 @@ impl Watcher {
             let drained = stream.drained;
             streams.push(stream);
             if drained {
-                return Watched { client: self.client, streams, resumed, settled: true, kept };
+                return Watched { client: self.agent.client, streams, resumed, settled: true, kept };
             }
             tokio::time::sleep(DRAIN_PAUSE).await;
         }
     }
 
     /// Continues a stream from the previous window, until it ends or is kept again.
-    async fn go_on(
-        &mut self,
-        before: Kept,
-        deadline: &mut Option<Instant>,
-        kept: &mut Option<Kept>,
-    ) -> (Stream, Vec<Live>, Vec<(usize, usize, bool)>) {
-        let mut open = Open::again(self.client, self.clock.clone(), before.lives, before.revision);
-        let end = self.follow(&mut open, before.link, deadline, kept).await;
-        open.end(end, Vec::new())
+    async fn go_on(&mut self, before: Kept) -> Open {
+        let mut open =
+            Open::again(self.agent.client, self.agent.clock.clone(), before.lives, before.revision);
+        let end = self.follow(&mut open, before.link).await;
+        open.end(end)
     }
 
     /// Opens a stream, resumes the watches in `before`, and runs until the stream ends or is kept.
-    async fn stream(
-        &mut self,
-        before: Vec<Live>,
-        deadline: &mut Option<Instant>,
-        kept: &mut Option<Kept>,
-    ) -> (Stream, Vec<Live>, Vec<(usize, usize, bool)>) {
-        let mut open = Open::new(self.client, self.clock.clone());
-        let mut links = Vec::new();
+    async fn stream(&mut self, before: Vec<Live>) -> Open {
+        let mut open = Open::new(self.agent.client, self.agent.clock.clone());
         for live in before {
             let confirmed = live.id.is_some();
             let mut create = live.create.clone();
             if confirmed {
                 create.start_revision = live.next;
-                links.push((live.request, open.stream.requests.len(), live.bookmark));
+                open.links.push((live.request, open.stream.requests.len(), live.bookmark));
             }
             open.note_create(create);
         }
@@ -155,36 +136,24 @@ impl Watcher {
             let create = self.create();
             open.note_create(create);
         }
-        let member = self.random.random_range(0..self.members.len());
+        let member = self.random.random_range(0..self.agent.members.len());
         let first = open.stream.requests[0].1.clone();
-        let opened =
-            tokio::time::timeout(self.options.request_timeout, self.members[member].watch(&first)).await;
-        let link = match opened {
-            Ok(Ok(link)) => link,
-            Ok(Err(refusal)) => return open.end(StreamEnd::Broken(refusal), links),
-            Err(_) => return open.end(StreamEnd::Broken(lost("the stream did not open in time")), links),
+        let link = match self.agent.watch(member, &first).await {
+            Ok(link) => link,
+            Err(refusal) => return open.end(StreamEnd::Broken(refusal)),
         };
         for (_, request) in &open.stream.requests[1..] {
             link.send(request);
         }
-        let end = self.follow(&mut open, link, deadline, kept).await;
-        open.end(end, links)
+        let end = self.follow(&mut open, link).await;
+        open.end(end)
     }
 
     /// Reads messages and makes requests until the stream ends or the client leaves it. One that can go on in
-    /// the next window is put into `kept`.
-    async fn follow(
-        &mut self,
-        open: &mut Open,
-        mut link: WatchLink,
-        deadline: &mut Option<Instant>,
-        kept: &mut Option<Kept>,
-    ) -> StreamEnd {
+    /// the next window is put into `open.kept`.
+    async fn follow(&mut self, open: &mut Open, mut link: WatchLink) -> StreamEnd {
         loop {
-            let ending = match *self.phase.borrow() {
-                Phase::Running => None,
-                Phase::Draining { revision } => Some(revision),
-            };
+            let ending = self.phase.borrow().ending();
             let pause = match ending {
                 Some(_) => DRAIN_PAUSE,
                 None => self.random.random_range(Duration::from_millis(1)..PAUSE_MAX),
@@ -210,7 +179,8 @@ impl Watcher {
                             open.take(message, ending);
                             if open.stream.drained {
                                 let revision = ending.unwrap_or_default();
-                                *kept = open.is_whole().then(|| Kept { link, lives: open.lives.clone(), revision });
+                                let kept = || Kept { link, lives: open.lives.clone(), revision };
+                                open.kept = open.is_whole().then(kept);
                                 return StreamEnd::Left;
                             }
                         }
@@ -221,19 +191,19 @@ impl Watcher {
             let turn = match ending {
                 None => self.act(open, &link),
                 Some(revision) => {
-                    let until = *deadline.get_or_insert_with(|| Instant::now() + self.options.settle);
+                    let until =
+                        *self.deadline.get_or_insert_with(|| Instant::now() + self.agent.options.settle);
                     if Instant::now() >= until { Turn::Leave } else { drain(open, &link, revision) }
                 }
             };
-            match turn {
-                Turn::Stay => {}
-                Turn::Leave | Turn::Done => return StreamEnd::Left,
+            if matches!(turn, Turn::Leave) {
+                return StreamEnd::Left;
             }
         }
     }
 
     fn create(&mut self) -> WatchCreate {
-        let known = self.known.lock();
+        let known = self.agent.known.lock();
         match self.profile {
             Profile::Mixed => mixed::watch(&mut self.random, &known),
             Profile::Kubernetes => kubernetes::watch(&mut self.random, &known),
@@ -293,7 +263,7 @@ fn drain(open: &mut Open, link: &WatchLink, revision: i64) -> Turn {
     }
     if open.lives.is_empty() && open.creating.is_empty() {
         open.stream.drained = true;
-        return Turn::Done;
+        return Turn::Leave;
     }
     if open.compacted {
         return Turn::Leave;
@@ -311,6 +281,10 @@ struct Open {
     creating: VecDeque<usize>,
     /// Whether a compaction canceled a watch. etcd then ignores progress requests on the stream.
     compacted: bool,
+    /// For each resumed watch: its create request on the previous stream and on this one, and its `bookmark`.
+    links: Vec<(usize, usize, bool)>,
+    /// The stream's connection, if it stays open for the next window.
+    kept: Option<Kept>,
 }
 
 impl Open {
@@ -318,7 +292,8 @@ impl Open {
         let end = (clock.now(), StreamEnd::Left);
         let (requests, messages) = (Vec::new(), Vec::new());
         let stream = Stream { client, requests, messages, end, drained: false };
-        Open { clock, stream, lives: Vec::new(), creating: VecDeque::new(), compacted: false }
+        let (lives, creating, links) = Default::default();
+        Open { clock, stream, lives, creating, compacted: false, links, kept: None }
     }
 
     /// Records a kept stream in a new window as if its watches had just been created.
@@ -390,14 +365,10 @@ impl Open {
         self.stream.messages.push((self.clock.now(), message));
     }
 
-    fn end(
-        mut self,
-        end: StreamEnd,
-        links: Vec<(usize, usize, bool)>,
-    ) -> (Stream, Vec<Live>, Vec<(usize, usize, bool)>) {
+    fn end(mut self, end: StreamEnd) -> Open {
         self.stream.end = (self.clock.now(), end);
         self.lives.retain(|live| !live.leaving);
-        (self.stream, self.lives, links)
+        self
     }
 }
 

@@ -1,35 +1,26 @@
 //! The witness watches all keys from the start of the run. Its events show which requests with an unknown
 //! outcome took effect, and give the checkers a total order of all writes.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::client::{Client, WatchLink, lost};
-use crate::history::{Clock, Stream, StreamEnd};
+use crate::client::WatchLink;
+use crate::history::{Stream, StreamEnd};
 use crate::op::{WatchCreate, WatchRequest};
 use crate::workload::Phase;
-use crate::workload::knowledge::Knowledge;
+use crate::workload::clients::Agent;
 
 /// Pause between two tries, and between two requests for progress when the run ends.
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) struct Witness {
-    pub(crate) client: u32,
-    /// One gRPC client for each channel.
-    pub(crate) members: Vec<Client>,
-    pub(crate) known: Arc<Mutex<Knowledge>>,
-    pub(crate) clock: Clock,
+    pub(crate) agent: Agent,
     pub(crate) phase: watch::Receiver<Phase>,
     /// The next revision to receive.
     pub(crate) next: i64,
-    pub(crate) request_timeout: Duration,
-    /// How long the witness may take to catch up after the run.
-    pub(crate) settle: Duration,
 }
 
 impl Witness {
@@ -37,7 +28,7 @@ impl Witness {
     pub(crate) async fn run(mut self) -> Vec<Stream> {
         let mut streams = Vec::new();
         let mut deadline = None;
-        for member in (0..self.members.len()).cycle() {
+        for member in (0..self.agent.members.len()).cycle() {
             let stream = self.stream(member, &mut deadline).await;
             let done = stream.drained || deadline.is_some_and(|deadline| Instant::now() >= deadline);
             streams.push(stream);
@@ -58,19 +49,17 @@ impl Witness {
             ..WatchCreate::default()
         });
         let mut stream = Stream {
-            client: self.client,
-            requests: vec![(self.clock.now(), create.clone())],
+            client: self.agent.client,
+            requests: vec![(self.agent.clock.now(), create.clone())],
             messages: Vec::new(),
-            end: (self.clock.now(), StreamEnd::Left),
+            end: (self.agent.clock.now(), StreamEnd::Left),
             drained: false,
         };
-        let opened = tokio::time::timeout(self.request_timeout, self.members[member].watch(&create)).await;
-        let end = match opened {
-            Ok(Ok(mut link)) => self.follow(&mut stream, &mut link, deadline).await,
-            Ok(Err(refusal)) => StreamEnd::Broken(refusal),
-            Err(_) => StreamEnd::Broken(lost("the stream did not open in time")),
+        let end = match self.agent.watch(member, &create).await {
+            Ok(mut link) => self.follow(&mut stream, &mut link, deadline).await,
+            Err(refusal) => StreamEnd::Broken(refusal),
         };
-        stream.end = (self.clock.now(), end);
+        stream.end = (self.agent.clock.now(), end);
         stream
     }
 
@@ -81,18 +70,15 @@ impl Witness {
         deadline: &mut Option<Instant>,
     ) -> StreamEnd {
         loop {
-            let ending = match *self.phase.borrow() {
-                Phase::Running => None,
-                Phase::Draining { revision } => Some(revision),
-            };
+            let ending = self.phase.borrow().ending();
             if let Some(revision) = ending {
-                let until = *deadline.get_or_insert_with(|| Instant::now() + self.settle);
+                let until = *deadline.get_or_insert_with(|| Instant::now() + self.agent.options.settle);
                 stream.drained = self.next > revision;
                 if stream.drained || Instant::now() >= until {
                     return StreamEnd::Left;
                 }
                 // A half-open connection is detected only by sending on it.
-                stream.requests.push((self.clock.now(), WatchRequest::Progress));
+                stream.requests.push((self.agent.clock.now(), WatchRequest::Progress));
                 link.send(&WatchRequest::Progress);
             }
             tokio::select! {
@@ -101,12 +87,12 @@ impl Witness {
                     Ok(message) => {
                         if let Some(last) = message.events.last() {
                             self.next = last.kv.mod_revision + i64::from(!message.fragment);
-                            let mut known = self.known.lock();
+                            let mut known = self.agent.known.lock();
                             known.witnessed = known.witnessed.max(self.next - 1);
                             known.newest = known.newest.max(message.revision);
                         }
                         let canceled = message.canceled;
-                        stream.messages.push((self.clock.now(), message));
+                        stream.messages.push((self.agent.clock.now(), message));
                         if canceled {
                             return StreamEnd::Left;
                         }
