@@ -7,11 +7,12 @@ use std::sync::mpsc;
 
 use serde::Serialize;
 use simtest::checkers::{GUARANTEES, MODEST_CLIENT, OF_AVAILABILITY, OF_NOISE, OF_ONE_MEMBER, OF_RECOVERY};
-use simtest::cli::SeedsArguments;
+use simtest::cli::{SeedsArguments, WorldArguments};
 use simtest::world::{Coverage, Plan};
 
 use crate::child::{self, Told};
-use crate::simulate::refuse;
+use crate::floors;
+use crate::simulate::print_json;
 
 /// A progress line is printed after this many worlds.
 const PROGRESS: u64 = 50;
@@ -31,35 +32,23 @@ struct Summary {
 
 /// Runs a world for each seed and prints a summary as JSON. Exits with 1 if a world failed or coverage was
 /// too low, and with 2 if the summary cannot be written.
-pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
+pub(crate) fn run(arguments: &SeedsArguments) -> Result<ExitCode, String> {
     let world = &arguments.world;
     let jobs = arguments.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     let next = AtomicU64::new(arguments.seeds.start);
-    let (members, groups) = (world.members.to_string(), world.groups.to_string());
     let (tell, told) = mpsc::channel();
     let mut summary = Summary::default();
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
-            let (tell, next, members, groups) = (tell.clone(), &next, &members, &groups);
+            let (tell, next) = (tell.clone(), &next);
             scope.spawn(move || {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= arguments.seeds.end {
                         return;
                     }
-                    let seed_text = seed.to_string();
-                    let mut words =
-                        vec!["run", "--seed", &seed_text, "--members", members, "--groups", groups];
-                    let sets = world.sets.to_string();
-                    words.extend(world.noisy.then_some("--noisy"));
-                    words.extend(world.compression.then_some("--compression"));
-                    words.extend(world.repair.then_some("--repair"));
-                    if world.sets > 1 {
-                        words.extend(["--sets", &sets]);
-                    }
-                    let ran = child::run(&words);
                     // The receiver outlives all workers.
-                    let _ = tell.send((seed, ran));
+                    let _ = tell.send((seed, child::run(&words(seed, world))));
                 }
             });
         }
@@ -71,43 +60,35 @@ pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
             }
         }
     });
-    if world.repair {
-        summary.below_floor = summary.coverage.below_repair_floor(summary.seeds);
-    } else {
-        check_floors(&mut summary, arguments);
+    let is_timed = arguments.seeds.clone().any(|seed| Plan::new(seed, world.members).lies_from_ms.is_none());
+    summary.below_floor =
+        floors::missed(&floors::of_world(world, is_timed), &summary.coverage, summary.seeds);
+    if !world.repair {
+        note_idle_checkers(&mut summary, arguments, is_timed);
     }
     if world.members == 3 && world.sets == 1 && !world.noisy {
-        summary.below_floor.extend(summary.coverage.below_copy_floor(summary.seeds));
+        summary.below_floor.extend(floors::missed(&floors::COPY_FLOORS, &summary.coverage, summary.seeds));
     }
-    match serde_json::to_string_pretty(&summary) {
-        Ok(text) => println!("{text}"),
-        Err(error) => return refuse(&format!("the summary can't be written: {error}")),
-    }
-    if summary.failed.is_empty() && summary.below_floor.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(1)
-    }
+    print_json("summary", &summary, summary.failed.is_empty() && summary.below_floor.is_empty())
 }
 
-/// Notes the events that were too rare, and the checkers that checked nothing.
-fn check_floors(summary: &mut Summary, SeedsArguments { seeds, world, .. }: &SeedsArguments) {
-    summary.below_floor = if world.noisy {
-        summary.coverage.below_noisy_floor(summary.seeds)
-    } else if world.sets > 1 {
-        summary.coverage.below_set_floor(summary.seeds)
-    } else {
-        summary.coverage.below_floor(summary.seeds, world.members, world.groups)
-    };
-    let has_groups = world.groups > 1 || world.sets > 1;
-    summary.below_floor.extend(summary.coverage.below_aim_floor(summary.seeds, world.members, has_groups));
-    if world.compression {
-        summary.below_floor.extend(summary.coverage.below_compression_floor(summary.seeds));
-    }
-    let is_timed = seeds.clone().any(|seed| Plan::new(seed, world.members).lies_from_ms.is_none());
-    if is_timed {
-        summary.below_floor.extend(summary.coverage.below_availability_floor(summary.seeds, world.members));
-    }
+/// The arguments that run the `world` of `seed`.
+fn words(seed: u64, world: &WorldArguments) -> Vec<String> {
+    let WorldArguments { members, groups, sets, noisy, compression, repair } = *world;
+    let mut words = vec!["run".to_owned(), format!("--seed={seed}")];
+    words.extend([format!("--members={members}"), format!("--groups={groups}")]);
+    words.extend((sets > 1).then(|| format!("--sets={sets}")));
+    let switches = [(noisy, "--noisy"), (compression, "--compression"), (repair, "--repair")];
+    words.extend(switches.into_iter().filter(|(is_on, _)| *is_on).map(|(_, flag)| flag.to_owned()));
+    words
+}
+
+/// Notes the checkers that checked nothing.
+fn note_idle_checkers(
+    summary: &mut Summary,
+    SeedsArguments { seeds, world, .. }: &SeedsArguments,
+    is_timed: bool,
+) {
     let of_availability = if is_timed { &OF_AVAILABILITY[..] } else { &[] };
     let is_judged = |guarantee: &&&str| world.members == 1 || !OF_ONE_MEMBER.contains(*guarantee);
     let recovers = |seed| !world.noisy && Plan::is_recovery(seed, world.members);

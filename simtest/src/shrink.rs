@@ -7,20 +7,10 @@ use simtest::cli::ShrinkArguments;
 use simtest::world::Plan;
 
 use crate::child;
-use crate::simulate::{load, refuse, store};
+use crate::simulate::{load, store};
 
 /// Removes from a plan file whatever its failure does not need, and overwrites the file.
-pub(crate) fn run(arguments: &ShrinkArguments) -> ExitCode {
-    match shrink(&arguments.plan) {
-        Ok(told) => {
-            println!("{told}");
-            ExitCode::SUCCESS
-        }
-        Err(error) => refuse(&error),
-    }
-}
-
-fn shrink(path: &Path) -> Result<String, String> {
+pub(crate) fn run(ShrinkArguments { plan: path }: &ShrinkArguments) -> Result<ExitCode, String> {
     let scenario = load(path)?;
     let mut plan = scenario.plan.clone();
     // Only the plan is shrunk; the availability phase stays unchanged.
@@ -54,7 +44,8 @@ fn shrink(path: &Path) -> Result<String, String> {
     }
     // The file does not exist if no reduction was tried.
     let _ = std::fs::remove_file(&trial);
-    Ok(format!("{} after {tries} tries: {kind}", plan.summary()))
+    println!("{} after {tries} tries: {kind}", plan.summary());
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Replays the plan in `path`, and returns the kind of its failure, if any.

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use rustix::process::{Resource, Rlimit, setrlimit};
+use serde::Serialize;
 use simtest::cli::{ReplayArguments, RunArguments, WorldArguments};
 use simtest::world::{self, Plan, Report, Scenario, Trace};
 use tracing_subscriber::EnvFilter;
@@ -17,7 +18,7 @@ const CPU_SECONDS_MAX: u64 = 600;
 
 /// Runs the world of one seed and prints its report as JSON. Exits with 1 if a check failed, and with 2 if
 /// the world could not run.
-pub(crate) fn run(arguments: &RunArguments) -> ExitCode {
+pub(crate) fn run(arguments: &RunArguments) -> Result<ExitCode, String> {
     let WorldArguments { members, groups, sets, noisy, compression, repair } = arguments.world;
     let draw = if arguments.calm { Plan::calm } else { Plan::new };
     let plan = draw(arguments.seed, members).with_groups(groups).with_sets(sets);
@@ -27,20 +28,15 @@ pub(crate) fn run(arguments: &RunArguments) -> ExitCode {
     } else {
         Scenario::new(Plan { compresses: compression, ..plan })
     };
-    if let Some(path) = &arguments.plan
-        && let Err(error) = store(&plan, path)
-    {
-        return refuse(&error);
+    if let Some(path) = &arguments.plan {
+        store(&plan, path)?;
     }
     simulate(plan, arguments.trace.as_deref(), arguments.log.as_deref())
 }
 
 /// Runs the plan in a file, as [`run`] does.
-pub(crate) fn replay(arguments: &ReplayArguments) -> ExitCode {
-    match load(&arguments.plan) {
-        Ok(plan) => simulate(plan, arguments.trace.as_deref(), arguments.log.as_deref()),
-        Err(error) => refuse(&error),
-    }
+pub(crate) fn replay(arguments: &ReplayArguments) -> Result<ExitCode, String> {
+    simulate(load(&arguments.plan)?, arguments.trace.as_deref(), arguments.log.as_deref())
 }
 
 /// Reads and validates a plan file.
@@ -57,32 +53,21 @@ pub(crate) fn store(plan: &Scenario, path: &Path) -> Result<(), String> {
     std::fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-pub(crate) fn refuse(reason: &str) -> ExitCode {
-    eprintln!("simtest: {reason}");
-    ExitCode::from(2)
+/// Prints `value`, which errors call `what`. The exit code is 1 unless it `is_good`.
+pub(crate) fn print_json(what: &str, value: &impl Serialize, is_good: bool) -> Result<ExitCode, String> {
+    let text = serde_json::to_string_pretty(value);
+    println!("{}", text.map_err(|error| format!("the {what} can't be written: {error}"))?);
+    Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::from(1) })
 }
 
-fn simulate(plan: Scenario, trace: Option<&Path>, log: Option<&str>) -> ExitCode {
-    if let Some(filter) = log
-        && let Err(error) = tell_log(filter)
-    {
-        return refuse(&format!("--log: {error}"));
-    }
+fn simulate(plan: Scenario, trace: Option<&Path>, log: Option<&str>) -> Result<ExitCode, String> {
+    log.map_or(Ok(()), tell_log).map_err(|error| format!("--log: {error}"))?;
     // Simulated time advances only when all tasks are idle, so only a CPU limit can end a busy loop.
     let limit = Rlimit { current: Some(CPU_SECONDS_MAX), maximum: Some(CPU_SECONDS_MAX) };
-    if let Err(error) = setrlimit(Resource::Cpu, limit) {
-        return refuse(&format!("the time of a world can't be limited: {error}"));
-    }
-    match in_a_world(plan, trace) {
-        Err(error) => refuse(&error),
-        Ok(report) => match serde_json::to_string_pretty(&report) {
-            Err(error) => refuse(&format!("the report can't be written: {error}")),
-            Ok(text) => {
-                println!("{text}");
-                if report.is_good() { ExitCode::SUCCESS } else { ExitCode::from(1) }
-            }
-        },
-    }
+    setrlimit(Resource::Cpu, limit)
+        .map_err(|error| format!("the time of a world can't be limited: {error}"))?;
+    let report = in_a_world(plan, trace)?;
+    print_json("report", &report, report.is_good())
 }
 
 /// Prints the members' logs to stderr, with simulated time in milliseconds. Logging does not affect the
