@@ -11,27 +11,25 @@ use super::coverage::Coverage;
 use super::dice::Dice;
 use super::disk::{Cut, Machine, Ordered, Rot, is_needed_to_open};
 use super::installs::OldStore;
-use super::member::{self, Told, Wire};
+use super::member::{self, Duties, Told, Wire};
 use super::network::{Host, Network};
-use super::noise::Noise;
 use super::plan::{Outage, Times};
 use super::process::Process;
 use super::repairable;
-use super::sets::{self, Sets};
+use super::sets;
 use super::trace::Trace;
 
 /// The delay before a process that exited by itself is restarted.
 const RESTART_MS: u64 = 500;
 
+/// A downtime or pause that only the world ends, as by [`Computer::start_at`].
+pub(super) const FOREVER_MS: u64 = u32::MAX as u64;
+
 pub(super) struct Computer {
     pub(super) host: Host,
     pub(super) disk: Machine,
     settings: Settings,
-    noise: Option<Arc<Noise>>,
-    sets_range_policy: bool,
-    resets_policies: bool,
-    layout: Option<Arc<Layout>>,
-    sets: Option<Sets>,
+    pub(super) duties: Duties,
     /// Whether the machine is permanently off.
     is_dismantled: bool,
     running: Option<Running>,
@@ -92,11 +90,7 @@ impl Computer {
             host,
             disk: Machine::new(network.clone(), host, trace.clone()),
             settings,
-            noise: None,
-            sets_range_policy: false,
-            resets_policies: false,
-            layout: None,
-            sets: None,
+            duties: Duties::default(),
             is_dismantled: false,
             running: None,
             start_ms: founds.then_some(0),
@@ -118,21 +112,6 @@ impl Computer {
             network,
             trace,
         }
-    }
-
-    /// Makes the member set the noisy world's policy and report its admission statistics.
-    pub(super) fn with_noise(self, noise: Option<Arc<Noise>>) -> Computer {
-        Computer { noise, ..self }
-    }
-
-    /// Makes the member set a range policy that splits, merges and moves ranges automatically.
-    pub(super) fn with_range_policy(self, sets_range_policy: bool) -> Computer {
-        Computer { sets_range_policy, ..self }
-    }
-
-    /// Connects the member to the shared state of a world with replica sets.
-    pub(super) fn with_sets(self, sets: Option<Sets>) -> Computer {
-        Computer { sets, ..self }
     }
 
     /// Runs the process for one tick, and handles its exit or crash.
@@ -218,11 +197,7 @@ impl Computer {
             host: self.host,
             seed: self.dice.draw(),
             wire: Arc::clone(&wire),
-            noise: self.noise.clone(),
-            sets_range_policy: self.sets_range_policy,
-            resets_policies: self.resets_policies,
-            layout: self.layout.clone(),
-            sets: self.sets.clone(),
+            duties: self.duties.clone(),
         };
         let process = Process::start(now_ms, member::run(start));
         self.running = Some(Running { process, wire, down_ms: None });
@@ -274,7 +249,7 @@ impl Computer {
     /// unless `in_table` is set, half the cuts then wait for a longer frame.
     pub(super) fn order_power_cut(&mut self, after: u64, in_table: bool, down_ms: u64) {
         let in_frame = !in_table && self.dice.apart(after).one_in(2);
-        self.disk.order(Ordered { after, in_table, in_frame, cut: Cut::Power, down_ms });
+        self.disk.order(Ordered { in_table, in_frame, ..Ordered::new(Cut::Power, after, down_ms) });
     }
 
     /// Crashes now, if the crash `end` still waits for its disk operation.
@@ -305,9 +280,9 @@ impl Computer {
         layout: Option<Arc<Layout>>,
         reset: impl FnOnce(&mut Settings),
     ) {
-        self.layout = layout;
         reset(&mut self.settings);
-        (self.noise, self.sets_range_policy, self.resets_policies) = (None, false, true);
+        self.duties =
+            Duties { resets_policies: true, layout, sets: self.duties.sets.take(), ..Duties::default() };
         self.start_ms = Some(now_ms);
     }
 
@@ -427,7 +402,7 @@ impl Computer {
 
     /// Whether this machine's member is in a replica set other than set 0.
     pub(super) fn is_in_a_later_set(&self) -> bool {
-        self.sets.is_some() && sets::set_of(self.host) > 0
+        self.duties.sets.is_some() && sets::set_of(self.host) > 0
     }
 
     /// Whether this machine's member has yet to join the cluster.

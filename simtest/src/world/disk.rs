@@ -46,6 +46,13 @@ pub(super) struct Ordered {
     pub(super) down_ms: u64,
 }
 
+impl Ordered {
+    /// A crash `after` so many mutating operations of any kind.
+    pub(super) fn new(cut: Cut, after: u64, down_ms: u64) -> Ordered {
+        Ordered { after, in_table: false, in_frame: false, cut, down_ms }
+    }
+}
+
 /// The effect of a power cut on unsynced data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Damage {

@@ -87,7 +87,7 @@ fn has(log: &Log, group: GroupId, (term, index): (u64, u64)) -> bool {
             .is_ok_and(|it| it.first().is_some_and(|it| it.term == term))
 }
 
-fn vote_term(log: &Log, group: GroupId) -> Option<u64> {
+pub(super) fn vote_term(log: &Log, group: GroupId) -> Option<u64> {
     let vote: Value = serde_json::from_slice(&log.vote(group)?).expect("a vote is JSON");
     Some(vote["leader_id"]["term"].as_u64().expect("a vote has a term"))
 }

@@ -4,65 +4,37 @@ use std::collections::BTreeSet;
 
 use super::computer::Computer;
 use super::coverage::Coverage;
+use super::member::Told;
 use super::network::Host;
 use super::range_policy::COVERAGE;
 
-/// The previous sample. The vectors hold one entry for each member.
+/// The previous sample.
 #[derive(Debug, Default)]
 pub(super) struct Leaders {
     /// The highest term that had a leader, and that leader.
     newest: (u64, Host),
     /// Members that still acted as leader after a higher term had one, each with its stale term.
     deposed: BTreeSet<(Host, u64)>,
-    /// Number of log truncations.
-    cuts: Vec<u64>,
-    /// Number of repairs of corrupt data.
-    mended: Vec<u64>,
-    /// The counters of cross-group transactions.
-    across: Vec<(u64, u64)>,
-    /// Number of range reconciler actions of each kind.
-    range_actions: Vec<[u64; COVERAGE.len()]>,
-    compression: Vec<super::compression::Progress>,
+    /// Each member's status. Its counters restart at 0 with each new process.
+    told: Vec<Told>,
 }
 
 impl Leaders {
     /// Takes a sample, and adds the changes since the previous one to `coverage`.
     pub(super) fn sample(&mut self, members: &[Computer], coverage: &mut Coverage) {
-        self.cuts.resize(members.len(), 0);
-        self.mended.resize(members.len(), 0);
-        for (member, mended) in members.iter().zip(&mut self.mended) {
-            let now = member.told().mended;
-            coverage.count_if("rot_healed", now > *mended);
-            *mended = now;
-        }
-        self.compression.resize(members.len(), Default::default());
-        for (member, known) in members.iter().zip(&mut self.compression) {
-            let now = member.told().compression;
-            now.count_since(std::mem::replace(known, now), coverage);
-        }
-        self.across.resize(members.len(), (0, 0));
-        for (member, known) in members.iter().zip(&mut self.across) {
-            let now = member.told().across;
-            coverage.count_many("group_transactions", now.0.saturating_sub(known.0));
-            coverage.count_many("group_transactions_lost", now.1.saturating_sub(known.1));
-            *known = now;
-        }
-        self.range_actions.resize(members.len(), Default::default());
-        for (member, known) in members.iter().zip(&mut self.range_actions) {
-            let now = member.told().range_actions;
+        self.told.resize(members.len(), Told::default());
+        for (member, known) in members.iter().zip(&mut self.told) {
+            let (host, now) = (member.host, member.told());
+            let before = std::mem::replace(known, now);
+            coverage.count_if("rot_healed", now.mended > before.mended);
+            now.compression.count_since(before.compression, coverage);
+            coverage.count_many("group_transactions", now.across.0.saturating_sub(before.across.0));
+            coverage.count_many("group_transactions_lost", now.across.1.saturating_sub(before.across.1));
             for (kind, what) in COVERAGE.into_iter().enumerate() {
-                coverage.count_many(what, now[kind].saturating_sub(known[kind]));
+                coverage.count_many(what, now.range_actions[kind].saturating_sub(before.range_actions[kind]));
             }
-            *known = now;
-        }
-        let all = members.iter().map(|member| (member.host, member.told()));
-        for ((host, told), cuts) in all.zip(&mut self.cuts) {
-            // The counter restarts at 0 with each new process.
-            for _ in *cuts..told.cuts {
-                coverage.count("entries_cut_off");
-            }
-            *cuts = told.cuts;
-            let Some(term) = told.leads_in else { continue };
+            coverage.count_many("entries_cut_off", now.cuts.saturating_sub(before.cuts));
+            let Some(term) = now.leads_in else { continue };
             if term > self.newest.0 {
                 coverage.count_if("leader_changes", self.newest.0 > 0 && self.newest.1 != host);
                 self.newest = (term, host);

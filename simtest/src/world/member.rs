@@ -109,10 +109,19 @@ pub(super) struct Start {
     pub(super) host: Host,
     pub(super) seed: u64,
     pub(super) wire: Arc<Wire>,
+    pub(super) duties: Duties,
+}
+
+/// The tasks that a member's process runs for the world, beside the server.
+#[derive(Clone, Default)]
+pub(super) struct Duties {
+    /// Sets the noisy world's policy, and reports the admission statistics.
     pub(super) noise: Option<Arc<Noise>>,
+    /// Sets a range policy that splits, merges and moves ranges automatically.
     pub(super) sets_range_policy: bool,
     pub(super) resets_policies: bool,
     pub(super) layout: Option<Arc<availability::Layout>>,
+    /// The shared state of a world with replica sets.
     pub(super) sets: Option<Sets>,
 }
 
@@ -152,19 +161,8 @@ impl Hardware for Tasks {
 
 /// Runs a member's process until it exits, and stores the result in `Wire::ended`.
 pub(super) async fn run(start: Start) {
-    let Start {
-        settings,
-        disk,
-        network,
-        host,
-        seed,
-        wire,
-        noise,
-        sets_range_policy,
-        resets_policies,
-        layout,
-        sets,
-    } = start;
+    let Start { settings, disk, network, host, seed, wire, duties } = start;
+    let Duties { noise, sets_range_policy, resets_policies, layout, sets } = duties;
     let policy_dice = || sets_range_policy.then(|| Dice::new(seed).apart(2));
     // The availability phase, which resets the policies, assumes that no task waits for a core.
     let spawners =

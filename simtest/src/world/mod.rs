@@ -58,6 +58,7 @@ use server_base::settings::Settings;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::checkers::{self, Judge, Judged, Violation};
+use crate::client::balancer::Balancer;
 use crate::client::{Client, Token};
 use crate::history::History;
 use crate::model::refuse;
@@ -73,13 +74,14 @@ pub use coverage::Coverage;
 use dice::Dice;
 use disk::{Cut, Ordered};
 use leaders::Leaders;
+use member::Duties;
 use mover::Mover;
 pub use network::Delays;
 use network::{Host, Network, Port};
 use noise::Noise;
 use operator::{Operator, Order, Replacement};
 pub use plan::Plan;
-use plan::{Fault, Timed, Times};
+use plan::{Fault, Timed};
 use process::Process;
 use remains::{Found, Remains};
 use sets::{SET_SIZE, Schedule, Sets};
@@ -161,29 +163,21 @@ impl Report {
 /// The calling thread must be new, and the process must have run no other world.
 #[must_use]
 pub fn run(scenario: &Scenario, trace: &Trace) -> Report {
-    match &scenario.repair {
-        Some(rounds) => run_repair(scenario, rounds, trace),
-        None => run_phases(scenario, trace),
-    }
+    system::begin(scenario.plan.seed);
+    panics::watch();
+    let mut world = World::new(&scenario.plan, trace.clone());
+    let Some(rounds) = &scenario.repair else { return run_phases(world, scenario, trace) };
+    let checked = world.check_repair(rounds).and_then(|()| {
+        let Some(phase) = &scenario.copy else { return Ok(()) };
+        world.stop_members()?;
+        world.check_copy(phase)
+    });
+    report(world, Vec::new(), or_panic(checked).err())
 }
 
-fn run_repair(Scenario { plan, copy, .. }: &Scenario, rounds: &[repair::Round], trace: &Trace) -> Report {
-    system::begin(plan.seed);
-    panics::watch();
-    let mut world = World::new(plan, trace.clone());
-    let mut failure = world.check_repair(plan, rounds).err();
-    if let Some(phase) = copy.as_ref().filter(|_| failure.is_none()) {
-        failure = world.stop_members().and_then(|()| world.check_copy(plan, phase)).err();
-    }
-    report(plan, world, Vec::new(), panicked().or(failure))
-}
-
-fn run_phases(scenario: &Scenario, trace: &Trace) -> Report {
-    let Scenario { plan, retention, copy, lease_time, availability, aims, rounds, .. } = scenario;
-    system::begin(plan.seed);
-    panics::watch();
-    let mut world = World::new(plan, trace.clone());
-    world.schedule_aims(plan.set_size(), aims);
+fn run_phases(mut world: World, scenario: &Scenario, trace: &Trace) -> Report {
+    let plan = &scenario.plan;
+    world.schedule_aims(&scenario.aims);
     let (history, remains, mut failure) = match world.run() {
         Ok((history, remains)) => (history, remains, None),
         Err(failure) => (History::default(), None, Some(failure)),
@@ -226,32 +220,40 @@ fn run_phases(scenario: &Scenario, trace: &Trace) -> Report {
     for operation in &history.operations {
         trace.line("client", format_args!("{operation:?}"));
     }
-    if let Some(phase) = retention.as_ref().filter(|_| violations.is_empty() && failure.is_none()) {
-        failure = world.check_retention(plan, phase).err();
-        failure = panicked().or(failure);
-    }
-    if let Some(phase) = copy.as_ref().filter(|_| violations.is_empty() && failure.is_none()) {
-        failure = world.check_copy(plan, phase).err();
-        failure = panicked().or(failure);
-    }
-    if let Some(phase) = lease_time.as_ref().filter(|_| violations.is_empty() && failure.is_none()) {
-        failure = world.check_lease_time(plan, phase).err();
-        failure = panicked().or(failure);
-    }
-    if !rounds.is_empty() && violations.is_empty() && failure.is_none() {
-        failure = world.check_rounds(plan, rounds).err();
-        failure = panicked().or(failure);
-    }
-    if let Some(phase) = availability.as_ref().filter(|_| violations.is_empty() && failure.is_none()) {
-        match world.check_availability(plan, phase, &mut judged) {
-            Ok(found) => violations = found,
-            Err(reason) => failure = Some(reason),
-        }
-        failure = panicked().or(failure);
+    if violations.is_empty() && failure.is_none() {
+        failure = run_later_phases(&mut world, scenario, &mut judged, &mut violations).err();
     }
     let mut tally = Tally::default();
     tally.add(&history);
-    Report { tally, judged, ..report(plan, world, violations, failure) }
+    Report { tally, judged, ..report(world, violations, failure) }
+}
+
+/// Runs the phases that follow the plan, up to the first failure. Only the last one finds `violations`.
+fn run_later_phases(
+    world: &mut World,
+    scenario: &Scenario,
+    judged: &mut Judged,
+    violations: &mut Vec<Violation>,
+) -> Result<(), String> {
+    if let Some(phase) = &scenario.retention {
+        or_panic(world.check_retention(phase))?;
+    }
+    if let Some(phase) = &scenario.copy {
+        or_panic(world.check_copy(phase))?;
+    }
+    if let Some(phase) = &scenario.lease_time {
+        or_panic(world.check_lease_time(phase))?;
+    }
+    if !scenario.rounds.is_empty() {
+        or_panic(world.check_rounds(&scenario.rounds))?;
+    }
+    let Some(phase) = &scenario.availability else { return Ok(()) };
+    or_panic(world.check_availability(phase, judged).map(|found| *violations = found))
+}
+
+/// The first panic, if there was one, and otherwise `result`.
+fn or_panic(result: Result<(), String>) -> Result<(), String> {
+    panicked().map_or(result, Err)
 }
 
 fn panicked() -> Option<String> {
@@ -259,11 +261,11 @@ fn panicked() -> Option<String> {
 }
 
 /// The report of a world that has ended, without the counts of its history.
-fn report(plan: &Plan, world: World, violations: Vec<Violation>, failure: Option<String>) -> Report {
+fn report(world: World, violations: Vec<Violation>, failure: Option<String>) -> Report {
     let (digest, lines) = world.trace.digest();
     let is_good = violations.is_empty() && failure.is_none();
     Report {
-        seed: plan.seed,
+        seed: world.plan.seed,
         digest: format!("{digest:016x}"),
         lines,
         simulated_ms: system::now_ms(),
@@ -277,6 +279,7 @@ fn report(plan: &Plan, world: World, violations: Vec<Violation>, failure: Option
 }
 
 struct World {
+    plan: Plan,
     now_ms: u64,
     /// The simulated time at which the run times out.
     limit_ms: u64,
@@ -300,10 +303,6 @@ struct World {
     stage: Stage,
     /// The scheduled changes to the replica sets, if there are several.
     schedule: Option<Schedule>,
-    /// Whether the plan adds or removes members.
-    changes_members: bool,
-    /// Number of members in the initial cluster.
-    founders: usize,
     /// When a member was last replaced.
     replaced_ms: u64,
     /// The pending faults, latest first, so that the next one can be popped.
@@ -311,10 +310,6 @@ struct World {
     /// Ends of faults, by when they are due.
     ends: BTreeMap<(u64, usize), End>,
     aims: Aims,
-    calm_ms: u64,
-    lies_from_ms: Option<u64>,
-    /// The network and disk latencies to restore after a fault.
-    usual: (Delays, Times),
     coverage: Coverage,
     leaders: Leaders,
     trace: Trace,
@@ -329,11 +324,42 @@ struct Access {
     network: Network,
     root: Token,
     bursts: workload::Bursts,
+    trace: Trace,
 }
 
 impl Access {
     fn client(&self, host: Host) -> Client {
-        Client::with_token(channel(&self.network, host), self.root.clone())
+        Client::with_token(self.channel(host), self.root.clone())
+    }
+
+    /// A client that balances over `members`, which are counted from 0.
+    fn balancer(&self, members: &[usize]) -> Balancer {
+        let network = self.network.clone();
+        Balancer::new(members, self.root.clone(), move |member| {
+            let network = network.clone();
+            async move { network.connect(CLIENTS, member + 1, Port::Client).await }
+        })
+    }
+
+    /// A new channel to each of the first `members` hosts.
+    fn channels(&self, members: usize) -> Vec<Channel> {
+        (1..=members).map(|host| self.channel(host)).collect()
+    }
+
+    /// A channel to `host` that connects lazily and reconnects after failures.
+    fn channel(&self, host: Host) -> Channel {
+        let (network, connect_timeout) =
+            (self.network.clone(), self.network.connect_delay() + Duration::from_secs(1));
+        let connector = tower::service_fn(move |_: http::Uri| {
+            let network = network.clone();
+            async move { network.connect(CLIENTS, host, Port::Client).await.map(TokioIo::new) }
+        });
+        Endpoint::from_static("http://member")
+            .connect_timeout(connect_timeout)
+            .http2_keep_alive_interval(Duration::from_secs(10))
+            .keep_alive_timeout(Duration::from_secs(5))
+            .keep_alive_while_idle(true)
+            .connect_with_connector_lazy(connector)
     }
 }
 
@@ -353,8 +379,19 @@ impl World {
         let dice = Dice::new(plan.seed);
         let network = Network::new(dice.apart(2), plan.network, trace.clone());
         let noise = (plan.noisy && !plan.recovers).then(Noise::new);
-        let access = Access { network: network.clone(), root: Token::default(), bursts: Default::default() };
+        let access = Access {
+            network: network.clone(),
+            root: Token::default(),
+            bursts: Default::default(),
+            trace: trace.clone(),
+        };
         let sets = (plan.sets > 1).then(|| Sets::new(access.bursts.clone(), trace.clone()));
+        let duties = Duties {
+            noise: noise.clone(),
+            sets_range_policy: plan.has_mover(),
+            sets: sets.clone(),
+            ..Duties::default()
+        };
         let member = |host: Host| {
             let mut settings = settings_of(plan, host);
             settings.dialer = member::dialer(&network, host);
@@ -362,40 +399,28 @@ impl World {
             settings.shards_max = shards::count(plan, host);
             let dice = if host == 1 { dice.apart(3) } else { dice.apart(1_000 + host as u64) };
             let founds = host <= plan.founders();
-            Computer::new(host, founds, settings, plan.disk, dice, network.clone(), trace.clone())
-                .with_noise(noise.clone())
-                .with_range_policy(plan.has_mover())
-                .with_sets(sets.clone())
+            let mut computer =
+                Computer::new(host, founds, settings, plan.disk, dice, network.clone(), trace.clone());
+            computer.duties = duties.clone();
+            computer
         };
         let members = (1..=plan.members).map(member).collect();
-        let history = Arc::new(Mutex::new(None));
+        let (history, recovered) = (Seen::default(), Arc::default());
         let replacing = Arc::new(AtomicBool::new(plan.founders() < plan.members));
-        let recovered = Arc::default();
-        let clients = if plan.recovers {
-            let seen = (Arc::clone(&recovered), Arc::clone(&history));
-            Process::start(
-                0,
-                recover(plan.clone(), access.clone(), sets.clone(), Arc::clone(&replacing), seen),
-            )
-        } else {
-            Process::start(
-                0,
-                ask(
-                    plan.clone(),
-                    access.clone(),
-                    noise.clone(),
-                    sets.clone(),
-                    Arc::clone(&replacing),
-                    Arc::clone(&history),
-                ),
-            )
+        let clients = MainClients {
+            plan: plan.clone(),
+            access: access.clone(),
+            noise: noise.clone(),
+            sets: sets.clone(),
+            replacing: Arc::clone(&replacing),
+            recovered: Arc::clone(&recovered),
         };
-        let mover = plan
-            .has_mover()
-            .then(|| Mover::start(&access, plan.members, plan.groups, dice.apart(5), trace.clone()));
+        let clients = Process::start(0, clients.run(Arc::clone(&history)));
+        let mover = plan.has_mover().then(|| Mover::start(&access, plan.members, plan.groups, dice.apart(5)));
         let mut faults = plan.faults.clone();
         faults.sort_by_key(|timed| std::cmp::Reverse(timed.at_ms));
         World {
+            plan: plan.clone(),
             now_ms: 0,
             limit_ms: plan.duration_ms + END_MS,
             network,
@@ -410,15 +435,10 @@ impl World {
             stage: Stage::NoPolicy,
             schedule: sets.map(|sets| Schedule::new(plan, sets)),
             replacing,
-            changes_members: plan.changes_members(),
-            founders: plan.founders(),
             replaced_ms: 0,
             faults,
             ends: BTreeMap::new(),
             aims: Aims::default(),
-            calm_ms: plan.calm_ms,
-            lies_from_ms: plan.lies_from_ms,
-            usual: (plan.network, plan.disk),
             coverage: Coverage::default(),
             leaders: Leaders::default(),
             trace,
@@ -431,11 +451,10 @@ impl World {
         let history = self.until("the clients end", |world| world.history.lock().take())??;
         self.stop_mover();
         self.trace.event("world", format_args!("the clients have ended"));
-        if let Some(from_ms) = self.lies_from_ms {
+        if let Some(from_ms) = self.plan.lies_from_ms {
             return Ok((history, Some(self.remains(from_ms)?)));
         }
-        self.members.iter_mut().for_each(|member| member.stop(END_MS));
-        self.until("the members end", |world| world.members.iter().all(Computer::is_off).then_some(()))?;
+        self.shut_down()?;
         for member in self.members.iter().filter(|member| !member.is_dismantled()) {
             let left = engine::check::check(&member.disk.contents(), &mut |_| {});
             let damages = left.map_err(|error| format!("what a member left: {error}"))?.damages;
@@ -446,12 +465,18 @@ impl World {
         Ok((history, None))
     }
 
+    /// Stops all members cleanly.
+    fn shut_down(&mut self) -> Result<(), String> {
+        self.members.iter_mut().for_each(|member| member.stop(END_MS));
+        self.wait("the members end", |world| world.members.iter().all(Computer::is_off))
+    }
+
     /// Cuts the power of a disk that has ignored syncs since `from_ms`, and records whether the member
     /// restarts and what it serves.
     fn remains(&mut self, from_ms: u64) -> Result<Remains, String> {
         self.members[0].forget(self.now_ms, &mut self.coverage);
         let read = Arc::new(Mutex::new(None));
-        self.clients = Process::start(self.now_ms, remains::read(self.network.clone(), Arc::clone(&read)));
+        self.clients = Process::start(self.now_ms, remains::read(self.access.clone(), Arc::clone(&read)));
         self.until("the member refuses or serves what is left", |world| {
             let refusal = world.members[0].refusal().map(|reason| Found::Refused(reason.to_owned()));
             refusal.or_else(|| read.lock().take().map(Found::Served))
@@ -472,6 +497,11 @@ impl World {
         }
     }
 
+    /// Like [`World::until`], for a condition without a value.
+    fn wait(&mut self, what: &str, mut is_done: impl FnMut(&mut World) -> bool) -> Result<(), String> {
+        self.until(what, |world| is_done(world).then_some(()))
+    }
+
     fn tick(&mut self) -> Result<(), String> {
         system::set_ms(self.now_ms);
         while let Some(timed) = self.faults.pop_if(|timed| timed.at_ms <= self.now_ms) {
@@ -481,11 +511,11 @@ impl World {
             let end = end.remove();
             self.end(end);
         }
-        if self.now_ms == self.calm_ms {
+        if self.now_ms == self.plan.calm_ms {
             self.trace.event("world", format_args!("no more faults"));
             self.members.iter_mut().for_each(|member| member.disk.calm());
         }
-        if Some(self.now_ms) == self.lies_from_ms {
+        if Some(self.now_ms) == self.plan.lies_from_ms {
             self.trace.event("fault", format_args!("syncs do nothing from now on"));
             self.members[0].disk.set_lying(true);
         }
@@ -532,7 +562,7 @@ impl World {
             }
             Stage::Over => {
                 noise.end_storm();
-                self.usual
+                (self.plan.network, self.plan.disk)
             }
         };
         self.network.set_delays(delays);
@@ -548,15 +578,7 @@ impl World {
             Fault::PowerCut { after, in_table, down_ms } => {
                 member.order_power_cut(after, in_table, down_ms);
             }
-            Fault::Kill { after, down_ms } => {
-                member.disk.order(Ordered {
-                    after,
-                    in_table: false,
-                    in_frame: false,
-                    cut: Cut::Kill,
-                    down_ms,
-                });
-            }
+            Fault::Kill { after, down_ms } => member.disk.order(Ordered::new(Cut::Kill, after, down_ms)),
             Fault::Stop { down_ms } => member.stop(down_ms),
             Fault::Pause { ms } => {
                 self.coverage.count("pauses");
@@ -628,7 +650,7 @@ impl World {
     /// Starts to replace a member, unless it may hold the last copy of some data.
     fn replace(&mut self, at: usize, is_lost: bool, as_learner: bool, away_ms: u64) {
         let has_no_data = |member: &Computer| member.is_copying() || member.is_to_come();
-        if !self.changes_members || self.operator.is_some() || self.members.iter().any(has_no_data) {
+        if !self.plan.changes_members() || self.operator.is_some() || self.members.iter().any(has_no_data) {
             return;
         }
         if self.members[at].is_dismantled() || self.schedule.as_ref().is_some_and(Schedule::changes_members) {
@@ -650,7 +672,7 @@ impl World {
         if is_lost {
             self.coverage.count("disks_lost");
             // A sole founder must stay down: with an empty disk it would bootstrap a new cluster.
-            self.members[at].lose_disk(self.now_ms, self.founders > 1 || at > 0);
+            self.members[at].lose_disk(self.now_ms, self.plan.founders() > 1 || at > 0);
         }
         self.employ(task);
     }
@@ -661,7 +683,7 @@ impl World {
         } else {
             1..=self.members.len()
         };
-        self.operator = Some(Operator::start(self.now_ms, &self.access, hosts, task, self.trace.clone()));
+        self.operator = Some(Operator::start(self.now_ms, &self.access, hosts, task));
         self.replacing.store(true, Ordering::Relaxed);
     }
 
@@ -673,13 +695,7 @@ impl World {
             if let Some(joiner) =
                 self.members.iter().find(|member| member.is_to_come() && self.schedule.is_none())
             {
-                let at_once = Duration::ZERO;
-                self.employ(Replacement {
-                    host: joiner.host,
-                    noticed: at_once,
-                    as_learner: false,
-                    away: at_once,
-                });
+                self.employ(Replacement::at_once(joiner.host, false));
             }
             return;
         };
@@ -731,7 +747,7 @@ impl World {
 
     /// Schedules the end of a fault after `ms`, or at `calm_ms` if that is earlier.
     fn later(&mut self, ms: u64, end: End) {
-        let due = (self.now_ms + ms).min(self.calm_ms);
+        let due = (self.now_ms + ms).min(self.plan.calm_ms);
         self.ends.insert((due, self.faults.len()), end);
     }
 
@@ -741,8 +757,8 @@ impl World {
             End::Cut(links) => self.set_cuts(&links, false),
             // Faults of one kind that overlap last until the last of them ends.
             end if self.ends.values().any(|later| *later == end) => {}
-            End::DiskTimes(at) => self.members[at].set_disk_times(self.usual.1),
-            End::Delays => self.network.set_delays(self.usual.0),
+            End::DiskTimes(at) => self.members[at].set_disk_times(self.plan.disk),
+            End::Delays => self.network.set_delays(self.plan.network),
             End::Full(at) => self.members[at].disk.set_room(None),
             End::Rot(at) => {
                 let is_alone = self.members.len() == 1;
@@ -802,92 +818,92 @@ fn settings_of(plan: &Plan, host: Host) -> Settings {
     settings
 }
 
-/// Runs the plan's clients, and then checks that all members have the same data.
-async fn ask(
+/// The clients of the plan, which run before any other phase.
+struct MainClients {
     plan: Plan,
-    Access { network, bursts, .. }: Access,
+    access: Access,
     noise: Option<Arc<Noise>>,
     sets: Option<Sets>,
     replacing: Arc<AtomicBool>,
-    seen: Seen,
-) {
-    let mut options = workload::Options {
-        clients: u32::try_from(plan.clients.len()).expect("a few clients"),
-        watchers: plan.watchers,
-        keepers: plan.keepers,
-        request_bytes_max: plan.request_bytes_max.unwrap_or(REQUEST_BYTES_MAX),
-        duration: Duration::from_millis(plan.duration_ms),
-        pause_max: Duration::from_millis(plan.pause_max_ms),
-        ..workload::Options::default()
-    };
-    if sets.is_some() {
-        options.request_timeout = sets::REQUEST_TIMEOUT;
-    }
-    let channels: Vec<Channel> = (1..=plan.members).map(|host| channel(&network, host)).collect();
-    let operations = Operations::Given(plan.clients.clone());
-    let setup = noise.as_ref().map(|noise| Setup {
-        channels: (1..=plan.members).map(|host| channel(&network, host)).collect(),
-        modest_channels: (1..=plan.members).map(|host| channel(&network, host)).collect(),
-        stage: noise.stage.clone(),
-        faults_end: Duration::from_millis(plan.calm_ms),
-    });
-    let session = Session::new(channels.clone(), plan.profile, plan.seed, options)
-        .with_noise(setup)
-        .with_readers(plan.has_readers())
-        .with_bursts(bursts);
-    let mut history = session.run(operations).await;
-    until_replaced(&replacing).await;
-    let mut usage = Ok(());
-    if let Some(noise) = noise {
-        history.mark_shed_as_rejected();
-        if history.final_revision.is_some() {
-            usage = noise.compare_usage(Client::new(channels[0].clone()), plan.members).await;
-        }
-    }
-    let members = || channels.iter().cloned().map(Client::new).collect();
-    let well = match history.final_revision {
-        _ if replacing.load(Ordering::Relaxed) => Err("a member cannot be replaced".to_owned()),
-        Some(revision) => {
-            // After ignored syncs the recovered store is compared with the history, so no unrecorded write
-            // may follow.
-            let frees = plan.quota_bytes.is_some() && plan.lies_from_ms.is_none();
-            check_end(members(), revision, sets, frees).await
-        }
-        // The checkers report the failed final read.
-        None => Ok(()),
-    };
-    *seen.lock() = Some(well.and(usage).map(|()| history));
+    recovered: Arc<Mutex<recovery::Seen>>,
 }
 
-/// Runs the clients of a recovery world to their end; then every member must serve again, and have the same
-/// data.
-async fn recover(
-    plan: Plan,
-    access: Access,
-    sets: Option<Sets>,
-    replacing: Arc<AtomicBool>,
-    (recovered, ended): (Arc<Mutex<recovery::Seen>>, Seen),
-) {
-    let channels = (1..=plan.members).map(|host| channel(&access.network, host)).collect();
-    let seen =
-        recovery::run(channels, access.root.clone(), plan.seed, Duration::from_millis(plan.duration_ms))
-            .await;
-    *recovered.lock() = seen;
-    until_replaced(&replacing).await;
-    let well = match access.client(1).get("any", false).await {
-        _ if replacing.load(Ordering::Relaxed) => Err("a member cannot be replaced".to_owned()),
-        Ok((header, _)) => {
-            check_end(
-                (1..=plan.members).map(|host| access.client(host)).collect(),
-                header.revision,
-                sets,
-                false,
-            )
-            .await
+impl MainClients {
+    async fn run(self, seen: Seen) {
+        let history = if self.plan.recovers { self.recover().await } else { self.ask().await };
+        *seen.lock() = Some(history);
+    }
+
+    /// Runs the plan's clients, and then checks that all members have the same data.
+    async fn ask(self) -> Result<History, String> {
+        let MainClients { plan, access, noise, sets, replacing, .. } = self;
+        let mut options = workload::Options {
+            clients: u32::try_from(plan.clients.len()).expect("a few clients"),
+            watchers: plan.watchers,
+            keepers: plan.keepers,
+            request_bytes_max: plan.request_bytes_max.unwrap_or(REQUEST_BYTES_MAX),
+            duration: Duration::from_millis(plan.duration_ms),
+            pause_max: Duration::from_millis(plan.pause_max_ms),
+            ..workload::Options::default()
+        };
+        if sets.is_some() {
+            options.request_timeout = sets::REQUEST_TIMEOUT;
         }
-        Err(status) => Err(format!("the last read failed: {status}")),
-    };
-    *ended.lock() = Some(well.map(|()| History::default()));
+        let channels = access.channels(plan.members);
+        let operations = Operations::Given(plan.clients.clone());
+        let setup = noise.as_ref().map(|noise| Setup {
+            channels: access.channels(plan.members),
+            modest_channels: access.channels(plan.members),
+            stage: noise.stage.clone(),
+            faults_end: Duration::from_millis(plan.calm_ms),
+        });
+        let session = Session::new(channels.clone(), plan.profile, plan.seed, options)
+            .with_noise(setup)
+            .with_readers(plan.has_readers())
+            .with_bursts(access.bursts);
+        let mut history = session.run(operations).await;
+        until_replaced(&replacing).await;
+        let mut usage = Ok(());
+        if let Some(noise) = noise {
+            history.mark_shed_as_rejected();
+            if history.final_revision.is_some() {
+                usage = noise.compare_usage(Client::new(channels[0].clone()), plan.members).await;
+            }
+        }
+        let members = || channels.iter().cloned().map(Client::new).collect();
+        let well = match history.final_revision {
+            _ if replacing.load(Ordering::Relaxed) => Err("a member cannot be replaced".to_owned()),
+            Some(revision) => {
+                // After ignored syncs the recovered store is compared with the history, so no unrecorded
+                // write may follow.
+                let frees = plan.quota_bytes.is_some() && plan.lies_from_ms.is_none();
+                check_end(members(), revision, sets, frees).await
+            }
+            // The checkers report the failed final read.
+            None => Ok(()),
+        };
+        well.and(usage).map(|()| history)
+    }
+
+    /// Runs the clients of a recovery world to their end; then every member must serve again, and have the
+    /// same data.
+    async fn recover(self) -> Result<History, String> {
+        let MainClients { plan, access, sets, replacing, recovered, .. } = self;
+        let duration = Duration::from_millis(plan.duration_ms);
+        let seen =
+            recovery::run(access.channels(plan.members), access.root.clone(), plan.seed, duration).await;
+        *recovered.lock() = seen;
+        until_replaced(&replacing).await;
+        let well = match access.client(1).get("any", false).await {
+            _ if replacing.load(Ordering::Relaxed) => Err("a member cannot be replaced".to_owned()),
+            Ok((header, _)) => {
+                let members = (1..=plan.members).map(|host| access.client(host)).collect();
+                check_end(members, header.revision, sets, false).await
+            }
+            Err(status) => Err(format!("the last read failed: {status}")),
+        };
+        well.map(|()| History::default())
+    }
 }
 
 /// Waits up to `ALIKE_MS` for a member replacement to finish.
@@ -983,19 +999,4 @@ async fn comes_free(members: Vec<Client>) -> Result<(), String> {
         }
     }
     Ok(())
-}
-
-/// A channel to `host` that connects lazily and reconnects after failures.
-fn channel(network: &Network, host: Host) -> Channel {
-    let (network, connect_timeout) = (network.clone(), network.connect_delay() + Duration::from_secs(1));
-    let connector = tower::service_fn(move |_: http::Uri| {
-        let network = network.clone();
-        async move { network.connect(CLIENTS, host, Port::Client).await.map(TokioIo::new) }
-    });
-    Endpoint::from_static("http://member")
-        .connect_timeout(connect_timeout)
-        .http2_keep_alive_interval(Duration::from_secs(10))
-        .keep_alive_timeout(Duration::from_secs(5))
-        .keep_alive_while_idle(true)
-        .connect_with_connector_lazy(connector)
 }

@@ -18,7 +18,6 @@ use super::Access;
 use super::coverage::Coverage;
 use super::dice::Dice;
 use super::process::Process;
-use super::trace::Trace;
 use crate::client::Client;
 use crate::workload::{Bursts, HOT_KEY};
 
@@ -43,9 +42,9 @@ pub(super) struct Mover {
 
 impl Mover {
     /// Starts the mover for a cluster on hosts 1 to `members` that has `groups` raft groups.
-    pub(super) fn start(access: &Access, members: usize, groups: u32, dice: Dice, trace: Trace) -> Mover {
+    pub(super) fn start(access: &Access, members: usize, groups: u32, dice: Dice) -> Mover {
         let done = Arc::default();
-        let changing = change(access.clone(), members, groups, dice, Arc::clone(&done), trace);
+        let changing = change(access.clone(), members, groups, dice, Arc::clone(&done));
         let process = Process::start(0, changing);
         Mover { process, done }
     }
@@ -60,14 +59,7 @@ impl Mover {
     }
 }
 
-async fn change(
-    access: Access,
-    members: usize,
-    groups: u32,
-    mut dice: Dice,
-    done: Arc<Mutex<Coverage>>,
-    trace: Trace,
-) {
+async fn change(access: Access, members: usize, groups: u32, mut dice: Dice, done: Arc<Mutex<Coverage>>) {
     let mut clients: Vec<Client> = (1..=members).map(|host| access.client(host)).collect();
     let mut ranges: Vec<OwnedRange> = Vec::new();
     let most = groups as usize + GROUPS_ADDED_MAX;
@@ -88,13 +80,13 @@ async fn change(
             let group = dice.pick(&groups[1..]);
             retiring.insert(group);
             let outcome = tokio::time::timeout(RETIRE_WAIT, client.retire_group(group)).await;
-            trace.event("world", format_args!("retire group {group}: {outcome:?}"));
+            access.trace.event("world", format_args!("retire group {group}: {outcome:?}"));
             continue;
         }
         if groups.len() < most && dice.one_in(if groups.len() == 1 { 3 } else { 10 }) {
             match tokio::time::timeout(TIMEOUT, client.add_group()).await {
                 Ok(Ok(_)) => done.lock().count("groups_born"),
-                failed => trace.event("world", format_args!("another group: {failed:?}")),
+                failed => access.trace.event("world", format_args!("another group: {failed:?}")),
             }
             continue;
         }
@@ -125,7 +117,7 @@ async fn change(
                     Some(RangeChange::Move { .. }) => done.count("ranges_moved"),
                 }
             }
-            failed => trace.event("world", format_args!("{change:?}: {failed:?}")),
+            failed => access.trace.event("world", format_args!("{change:?}: {failed:?}")),
         }
     }
 }

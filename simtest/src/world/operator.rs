@@ -33,6 +33,13 @@ pub(super) struct Replacement {
     pub(super) away: Duration,
 }
 
+impl Replacement {
+    /// A replacement without delays.
+    pub(super) fn at_once(host: Host, as_learner: bool) -> Replacement {
+        Replacement { host, noticed: Duration::ZERO, as_learner, away: Duration::ZERO }
+    }
+}
+
 /// A message from the operator to the world.
 #[derive(Debug)]
 pub(super) enum Order {
@@ -56,10 +63,9 @@ impl Operator {
         access: &Access,
         hosts: RangeInclusive<Host>,
         task: Replacement,
-        trace: Trace,
     ) -> Operator {
         let orders = Arc::default();
-        let replacing = replace(access.clone(), hosts, task, Arc::clone(&orders), trace);
+        let replacing = replace(access.clone(), hosts, task, Arc::clone(&orders));
         let process = Process::start(now_ms, replacing);
         Operator { host: task.host, process, orders }
     }
@@ -76,12 +82,11 @@ async fn replace(
     hosts: RangeInclusive<Host>,
     task: Replacement,
     orders: Arc<Mutex<Vec<Order>>>,
-    trace: Trace,
 ) {
     let others = hosts.filter(|host| *host != task.host);
     let other_urls = Vec::from_iter(others.clone().map(peer_url));
     let clients = others.map(|host| access.client(host)).collect();
-    let mut cluster = Asking { clients, next: 0, trace };
+    let mut cluster = Asking { clients, next: 0, trace: access.trace.clone() };
     let url = peer_url(task.host);
     let is_it = |member: &&raft::request::Member| member.peer_urls.contains(&url);
     tokio::time::sleep(task.noticed).await;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::Access;
 use super::coverage::Coverage;
-use super::network::Network;
 use crate::checkers::Judge;
 use crate::client::Client;
 use crate::history::{History, Outcome};
@@ -48,8 +48,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 const DATA_LOSS: i32 = 15;
 
 /// Reads the member's keys at several revisions, once it serves.
-pub(super) async fn read(network: Network, read: Arc<Mutex<Option<Read>>>) {
-    let mut client = Client::new(super::channel(&network, 1));
+pub(super) async fn read(access: Access, read: Arc<Mutex<Option<Read>>>) {
+    let mut client = Client::new(access.channel(1));
     let mut found = Read::default();
     let mut revision = 0;
     while found.states.len() < REVISIONS_MAX {

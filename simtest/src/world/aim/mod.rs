@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use raft::{Build, FormatVersion};
 
+use super::computer::FOREVER_MS;
 use super::disk::{Cut, Ordered};
 use super::{RESTART_MS, World};
 pub(super) use events::Event;
@@ -27,8 +28,6 @@ pub(super) use plan::{Aim, Aimed, Pair, Strike};
 const RECOVERY_MS: u64 = 3_000;
 /// How long a crash waits for its disk operation.
 const CRASH_MS: u64 = 10;
-/// A downtime or pause that only the end of its fault ends.
-const FOREVER_MS: u64 = u32::MAX as u64;
 
 /// The state of a world's aims.
 #[derive(Default)]
@@ -101,7 +100,7 @@ impl Aims {
             _ => return None,
         };
         let down_ms = if self.deadline_ms.is_some() { aim.ms } else { FOREVER_MS };
-        Some(Ordered { after, in_table: false, in_frame: false, cut, down_ms })
+        Some(Ordered::new(cut, after, down_ms))
     }
 
     /// The member that is `aim.victim` places after `member` in its set.
@@ -112,11 +111,11 @@ impl Aims {
 
 impl World {
     /// Schedules the aims among a plan's faults. No member may have started.
-    pub(super) fn schedule_aims(&mut self, set_size: usize, aims: &[Aimed]) {
+    pub(super) fn schedule_aims(&mut self, aims: &[Aimed]) {
         if let Some(version) = aims.iter().find_map(|aimed| FormatVersion::supported(aimed.upgrades_from?)) {
             self.members[0].set_build(Build::default().with_max_version(version));
         }
-        self.aims = Aims::new(set_size, aims.to_vec(), Some(self.calm_ms));
+        self.aims = Aims::new(self.plan.set_size(), aims.to_vec(), Some(self.plan.calm_ms));
     }
 
     /// Advances the aims by one tick.
@@ -128,7 +127,7 @@ impl World {
                 self.members[0].set_build(Build::default());
                 self.members[0].stop(RESTART_MS);
             }
-            self.aims.arm(aimed.pair, self.calm_ms);
+            self.aims.arm(aimed.pair, self.plan.calm_ms);
         }
         if self.aims.is_idle() {
             return self.aims.observers.clear();

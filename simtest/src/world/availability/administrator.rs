@@ -26,13 +26,13 @@ pub(super) struct Administrator {
 
 impl Administrator {
     /// Connects to `members`, which are given as pairs of ID and host.
-    pub(super) async fn connect(access: &Access, members: Vec<(u64, usize)>, trace: Trace) -> Administrator {
+    pub(super) async fn connect(access: &Access, members: Vec<(u64, usize)>) -> Administrator {
         let mut members = Vec::from_iter(members.into_iter().map(|(id, host)| (id, access.client(host))));
         for (_, client) in &mut members {
             // This request only serves to open the connection.
             let _ = client.members(&MemberRequest::List).await;
         }
-        Administrator { members, trace }
+        Administrator { members, trace: access.trace.clone() }
     }
 
     /// Performs an action after a `delay`. Returns whether it is known to have taken effect.

@@ -19,9 +19,8 @@ use crate::client::balancer::{Balancer, RETRY_PAUSE, is_repeatable};
 use crate::client::{self, AuthRequest, Client, Token};
 use crate::model::refuse;
 use crate::op::{Answer, Put, Range, Refusal, Request, Txn, TxnOp, WatchCreate, WatchRequest};
-use crate::world::network::Port;
+use crate::world::Access;
 use crate::world::system::now_ms;
-use crate::world::{Access, CLIENTS};
 
 /// Pause between two probes while a fault settles, and once they are timed.
 const SETTLING_PAUSE: Duration = Duration::from_millis(200);
@@ -144,11 +143,7 @@ impl Clients {
     }
 
     fn sender(self: &Arc<Self>, members: &[usize], is_of_burst: bool) -> Sender {
-        let network = self.access.network.clone();
-        let balancer = Balancer::new(members, self.access.root.clone(), move |member| {
-            let network = network.clone();
-            async move { network.connect(CLIENTS, member + 1, Port::Client).await }
-        });
+        let balancer = self.access.balancer(members);
         Sender { clients: Arc::clone(self), balancer: Arc::new(balancer), is_of_burst }
     }
 }

@@ -7,17 +7,15 @@
 //! The source hangs, dies or is slow, or the member's own link is silent during the copy, the verification or
 //! the catch-up.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use serde::{Deserialize, Serialize};
 
+use super::FAST;
 use super::layout::PREFIXES;
-use super::retention::{Load, Signals};
-use crate::world::computer::Computer;
+use crate::world::computer::{Computer, FOREVER_MS};
 use crate::world::dice::Dice;
 use crate::world::plan::{Outage, Times};
-use crate::world::process::Process;
 use crate::world::{END_MS, Plan, World};
 
 /// Live values besides those that the load overwrites: 1.5 MiB.
@@ -31,8 +29,6 @@ const ABSENCE_MS: u64 = 7_000;
 pub(super) const COPY_MS: u64 = 26_000;
 /// Time for which the load goes on afterwards, so that a leader that abandons the member would purge its log.
 const AFTERMATH_MS: u64 = 3_000;
-/// A downtime that only [`Computer::start_at`] ends.
-const FOREVER_MS: u64 = u32::MAX as u64;
 
 /// The conditions of the phase.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,25 +90,20 @@ impl CopyPhase {
 
 impl World {
     /// Runs the phase. All members are stopped before and after it.
-    pub(in crate::world) fn check_copy(&mut self, plan: &Plan, phase: &CopyPhase) -> Result<(), String> {
+    pub(in crate::world) fn check_copy(&mut self, phase: &CopyPhase) -> Result<(), String> {
         self.trace.event("world", format_args!("copy: {phase:?}"));
-        let leader = self.restart_on_fast_hardware()?;
-        let (copier, source, signals) = ((leader + 1) % 3, (leader + 2) % 3, Arc::new(Signals::default()));
+        let leader = self.restart_with_short_logs(FAST, |_| {})?;
+        let (copier, source) = ((leader + 1) % 3, (leader + 2) % 3);
         self.members[copier].stop(FOREVER_MS);
-        let load = Load::new(self, leader, &signals).with_live_values(LIVE_VALUES);
-        self.clients =
-            Process::start(self.now_ms, load.run(PREFIXES.to_vec(), 3, Dice::new(plan.seed).apart(25)));
+        let dice = Dice::new(self.plan.seed).apart(25);
+        let signals = self.start_load(leader, PREFIXES.to_vec(), LIVE_VALUES, dice);
         self.pass(ABSENCE_MS)?;
 
         let rebuilds = self.members[copier].rebuilds();
         self.network.set_rate(self.members[copier].host, Some(BYTES_PER_SECOND));
         self.members[copier].start_at(self.now_ms);
-        self.until("the member gives up its store", |world| {
-            world.members[copier].is_copying().then_some(())
-        })?;
-        self.until("the copy reaches the step", |world| {
-            has_reached(&world.members[copier], phase.step).then_some(())
-        })?;
+        self.wait("the member gives up its store", |world| world.members[copier].is_copying())?;
+        self.wait("the copy reaches the step", |world| has_reached(&world.members[copier], phase.step))?;
         self.pass(phase.after_ms)?;
         self.set_copy_fault(phase.fault, [copier, source], true);
         if let CopyFault::SilentLink(ms) = phase.fault {
@@ -137,7 +128,7 @@ impl World {
         self.network.set_rate(self.members[copier].host, None);
         signals.is_over.store(true, Relaxed);
         self.limit_ms = self.now_ms + END_MS;
-        self.until("all members catch up", |_| signals.have_all_caught_up.load(Relaxed).then_some(()))?;
+        self.wait("all members catch up", |_| signals.have_all_caught_up.load(Relaxed))?;
         if self.members[copier].rebuilds() > rebuilds + 1 {
             return Err(format!("member {copier} gave up its new store too"));
         }

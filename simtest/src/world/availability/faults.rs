@@ -68,14 +68,13 @@ impl World {
     pub(super) fn begin_faults(&mut self, faults: &Faults) -> Result<(), String> {
         let Faults { phase, victim, ranked, .. } = faults;
         let members = ranked.iter().map(|at| (self.members[*at].told().id, self.members[*at].host)).collect();
-        let (access, trace, actions) = (self.access.clone(), self.trace.clone(), phase.actions.clone());
+        let (access, actions) = (self.access.clone(), phase.actions.clone());
         // This is `None` while the actions run, and then holds their results.
         let results = Arc::new(Mutex::new(None));
         let shared = Arc::clone(&results);
         let administrator = Process::start(self.now_ms, async move {
             let administrator =
-                Administrator::connect(&access, if actions.is_empty() { Vec::new() } else { members }, trace)
-                    .await;
+                Administrator::connect(&access, if actions.is_empty() { Vec::new() } else { members }).await;
             *shared.lock() = Some(Vec::new());
             let all = Vec::from_iter(
                 actions
@@ -163,7 +162,7 @@ impl World {
         }
         if let Action::Replace { member, as_learner } = action {
             let host = self.members[ranked[member]].host;
-            self.employ(Replacement { host, noticed: Duration::ZERO, as_learner, away: Duration::ZERO });
+            self.employ(Replacement::at_once(host, as_learner));
         }
     }
 

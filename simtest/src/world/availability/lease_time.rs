@@ -14,18 +14,16 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::reset_limits;
+use super::FAST;
 use crate::checkers::availability::Bounds;
 use crate::client::balancer::Balancer;
 use crate::model::refuse;
 use crate::op::{Answer, Put, Range, Request};
-use crate::settings;
 use crate::world::dice::Dice;
-use crate::world::network::Port;
 use crate::world::plan::Times;
 use crate::world::process::Process;
 use crate::world::system::now_ms;
-use crate::world::{Access, CLIENTS, Delays, END_MS, Plan, World};
+use crate::world::{Access, END_MS, Plan, World};
 
 /// The id of the lease that nobody renews. The holders' leases have the following ids.
 const ORPHAN: i64 = 1 << 49;
@@ -35,7 +33,6 @@ const KEY: Bytes = Bytes::from_static(b"m/orphan");
 /// The interval of renewals, and of the reads of the orphan's key.
 const INTERVAL_MS: u64 = 1_000;
 const PUT_INTERVAL: Duration = Duration::from_millis(200);
-const FAST: Times = Times { min_ms: 0, max_ms: 0 };
 
 /// The conditions of the phase.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,27 +93,10 @@ impl LeasePhase {
 
 impl World {
     /// Runs the phase. All members are stopped before and after it.
-    pub(in crate::world) fn check_lease_time(
-        &mut self,
-        plan: &Plan,
-        phase: &LeasePhase,
-    ) -> Result<(), String> {
+    pub(in crate::world) fn check_lease_time(&mut self, phase: &LeasePhase) -> Result<(), String> {
         self.trace.event("world", format_args!("lease time: {phase:?}"));
-        let defaults = settings::of_flags(&["--bcrypt-cost=4"])?;
-        self.forget_removed_set();
-        self.limit_ms = self.now_ms + END_MS;
-        self.network.set_delays(Delays { min_ms: 1, max_ms: 1, lost_one_in: 0 });
-        for member in &mut self.members {
-            member.set_disk_times(FAST);
-            member.restart_with_defaults(self.now_ms, None, |settings| reset_limits(settings, &defaults));
-        }
-        self.until("the members restart with the default policies", |world| {
-            world
-                .members
-                .iter()
-                .all(|member| member.has_served() && member.told().has_default_policies)
-                .then_some(())
-        })?;
+        let defaults = self.restart_members(FAST, None, |_| {})?;
+        self.until_restarted(|_| Some(()))?;
         let (members, observed) = (self.members.len(), Arc::new(Observed::default()));
         self.clients =
             Process::start(self.now_ms, run_clients(self.access.clone(), members, observed.clone()));
@@ -125,8 +105,8 @@ impl World {
         })?;
         let bounds = Bounds {
             members: members as u64,
-            has_groups: plan.groups > 1 || plan.sets > 1,
-            has_sets: plan.sets > 1,
+            has_groups: self.plan.groups > 1 || self.plan.sets > 1,
+            has_sets: self.plan.sets > 1,
             round_trip_ms: 2,
             sync_ms: phase.disks.iter().map(|disk| disk.max_ms).max().unwrap_or(0),
             connect_ms: 0,
@@ -134,7 +114,7 @@ impl World {
         self.time_orphan(phase, leader, bounds, defaults.election_ms, &observed)?;
 
         self.limit_ms = self.now_ms + END_MS;
-        self.members.iter_mut().for_each(|member| member.set_disk_times(FAST));
+        self.members.iter_mut().for_each(|member| member.set_disk_times(FAST.1));
         observed.is_over.store(true, Relaxed);
         let leases = self.until("the leases are listed", |_| observed.leases.lock().take())?;
         if let Some(member) = (0..members).find(|member| !leases.contains(&held_at(*member))) {
@@ -205,14 +185,7 @@ fn held_at(member: usize) -> i64 {
 }
 
 async fn run_clients(access: Access, members: usize, observed: Arc<Observed>) {
-    let endpoint = |member| {
-        let network = access.network.clone();
-        Balancer::new(&[member], access.root.clone(), move |member| {
-            let network = network.clone();
-            async move { network.connect(CLIENTS, member + 1, Port::Client).await }
-        })
-    };
-    let endpoints: Arc<[Balancer]> = (0..members).map(endpoint).collect();
+    let endpoints: Arc<[Balancer]> = (0..members).map(|member| access.balancer(&[member])).collect();
     let put = |key, lease| Request::Put(Put { key, lease, ..Put::default() });
     let read = |serializable| Request::Range(Range { key: KEY, serializable, ..Range::default() });
     for (member, endpoint) in endpoints.iter().enumerate() {

@@ -48,9 +48,10 @@ use server_base::util::flag::Flag;
 
 use super::computer::Computer;
 use super::member::TELL_MS;
+use super::plan::Times;
 use super::process::Process;
 use super::sets::SET_SIZE;
-use super::{END_MS, Plan, World};
+use super::{Delays, END_MS, World};
 use crate::checkers::availability::{self, Bounds, Observed};
 use crate::checkers::{Judged, Violation};
 use crate::settings;
@@ -74,57 +75,78 @@ const START_ELECTIONS: u64 = 1;
 /// Large enough for a write window. Those of the default size would take most of a world's CPU time to fill
 /// with zeros.
 const SEGMENT_BYTES: u32 = 4 << 20;
+/// The latencies of a fast network and of fast disks.
+const FAST: (Delays, Times) =
+    (Delays { min_ms: 1, max_ms: 1, lost_one_in: 0 }, Times { min_ms: 0, max_ms: 0 });
 
 impl World {
     /// Ends the clients, and stops all members.
     pub(super) fn stop_members(&mut self) -> Result<(), String> {
         self.limit_ms = self.now_ms + END_MS;
         std::mem::replace(&mut self.clients, Process::start(self.now_ms, async {})).kill();
-        self.members.iter_mut().for_each(|member| member.stop(END_MS));
-        self.until("the members end", |world| world.members.iter().all(Computer::is_off).then_some(()))
+        self.shut_down()
+    }
+
+    /// Starts the stopped members with these latencies, and with the default limits as `adjust` changes them.
+    /// Returns the default settings.
+    fn restart_members(
+        &mut self,
+        (network, disk): (Delays, Times),
+        layout: Option<&Arc<Layout>>,
+        adjust: impl Fn(&mut Settings),
+    ) -> Result<Settings, String> {
+        let defaults = settings::of_flags(&["--bcrypt-cost=4"])?;
+        self.forget_removed_set();
+        self.limit_ms = self.now_ms + END_MS;
+        self.network.set_delays(network);
+        for member in &mut self.members {
+            member.set_disk_times(disk);
+            member.restart_with_defaults(self.now_ms, layout.cloned(), |settings| {
+                reset_limits(settings, &defaults);
+                adjust(settings);
+            });
+        }
+        Ok(defaults)
+    }
+
+    /// Advances the world until all members serve with the default policies, and `done` returns `Some`.
+    fn until_restarted<T>(&mut self, done: impl Fn(&World) -> Option<T>) -> Result<T, String> {
+        let is_ready = |member: &Computer| member.has_served() && member.told().has_default_policies;
+        self.until("the members restart with the default policies", |world| {
+            done(world).filter(|_| world.members.iter().all(is_ready))
+        })
     }
 
     /// Runs the phase. All members must be stopped.
     pub(super) fn check_availability(
         &mut self,
-        plan: &Plan,
         phase: &Phase,
         judged: &mut Judged,
     ) -> Result<Vec<Violation>, String> {
         self.trace.event("world", format_args!("availability: {phase:?}"));
-        let defaults = settings::of_flags(&["--bcrypt-cost=4"])?;
         self.forget_removed_set();
         let members = self.members.len();
-        let has_sets = plan.sets > 1 && members > SET_SIZE;
+        let has_sets = self.plan.sets > 1 && members > SET_SIZE;
         let layout = has_sets.then(|| Arc::new(Layout { loses_set: phase.loses_set(), ..Layout::default() }));
         let bounds = Bounds {
             members: members as u64,
-            has_groups: plan.groups > 1 || plan.sets > 1,
+            has_groups: self.plan.groups > 1 || self.plan.sets > 1,
             has_sets,
             round_trip_ms: 2 * phase.network.max_ms.max(1),
             sync_ms: phase.disk.max_ms,
             connect_ms: phase.connect_ms,
         };
-        self.limit_ms = self.now_ms + END_MS;
-        self.network.set_delays(phase.network);
         self.network.set_connect_delay(Duration::from_millis(phase.connect_ms));
-        for member in &mut self.members {
-            member.set_disk_times(phase.disk);
-            member.restart_with_defaults(self.now_ms, layout.clone(), |settings| {
-                reset_limits(settings, &defaults)
-            });
-        }
-        let leader = self.until("the members restart with the default policies", |world| {
-            let is_ready =
-                world.members.iter().all(|member| member.has_served() && member.told().has_default_policies)
-                    && layout.iter().all(|layout| layout.is_arranged.load(Ordering::Relaxed));
-            world.members.iter().position(|member| is_ready && member.told().leads_in.is_some())
+        let defaults = self.restart_members((phase.network, phase.disk), layout.as_ref(), |_| {})?;
+        let leader = self.until_restarted(|world| {
+            let is_arranged = layout.iter().all(|layout| layout.is_arranged.load(Ordering::Relaxed));
+            world.members.iter().position(|member| is_arranged && member.told().leads_in.is_some())
         })?;
         let set_size = if has_sets { SET_SIZE } else { members };
         let faults = Faults::new(phase, members, set_size, leader);
         let clients = Clients::new(self.access.clone(), phase.clone(), bounds);
         self.clients = Process::start(self.now_ms, Arc::clone(&clients).run());
-        self.until("the restarted members serve", |_| clients.has_reached(Stage::Settling).then_some(()))?;
+        self.wait("the restarted members serve", |_| clients.has_reached(Stage::Settling))?;
 
         let first_leader = self.home_leader();
         self.begin_faults(&faults)?;
@@ -139,7 +161,7 @@ impl World {
         };
         let settled_ms = self.now_ms + elections * defaults.election_ms + dials * bounds.dial_ms();
         let mut leaders = Vec::from_iter(first_leader.filter(|(leader, _)| faults.spares(*leader)).map(Some));
-        self.until("the timed clients end", |world| {
+        self.wait("the timed clients end", |world| {
             if phase.fault == Some(LastingFault::FullDisk) {
                 // Whatever fills the disk also takes what the member frees.
                 world.members[faults.victim].disk.set_room(Some(0));
@@ -154,7 +176,7 @@ impl World {
                 leaders.push(leader);
                 clients.start_timing(faults.healthy_member(&excused), excused);
             }
-            clients.has_reached(Stage::Over).then_some(())
+            clients.has_reached(Stage::Over)
         })?;
 
         leaders.push(self.home_leader());

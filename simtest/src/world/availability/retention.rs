@@ -15,19 +15,17 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
+use super::FAST;
 use super::layout::PREFIXES;
-use super::reset_limits;
 use crate::checkers::retention::{self, Bounds, Sample};
 use crate::model::refuse;
 use crate::op::{Answer, Put, Request};
-use crate::settings;
-use crate::world::computer::Computer;
 use crate::world::dice::Dice;
 use crate::world::member::TELL_MS;
 use crate::world::network::Host;
 use crate::world::plan::Times;
 use crate::world::process::Process;
-use crate::world::{Access, Delays, END_MS, Plan, World};
+use crate::world::{Access, Delays, Plan, World};
 
 const BOUNDS: Bounds =
     Bounds { kept_bytes: 256 << 10, written_bytes_per_second: 256 << 10, room_bytes: 6 << 20 };
@@ -97,20 +95,14 @@ impl RetentionPhase {
 
 impl World {
     /// Runs the phase. All members are stopped before and after it.
-    pub(in crate::world) fn check_retention(
-        &mut self,
-        plan: &Plan,
-        phase: &RetentionPhase,
-    ) -> Result<(), String> {
+    pub(in crate::world) fn check_retention(&mut self, phase: &RetentionPhase) -> Result<(), String> {
         self.trace.event("world", format_args!("retention: {phase:?}"));
-        let leader = self.restart_on_fast_hardware()?;
-        let (members, signals) = (self.members.len(), Arc::new(Signals::default()));
+        let leader = self.restart_with_short_logs(FAST, |_| {})?;
+        let members = self.members.len();
         let prefixes = phase.prefix.map_or(&PREFIXES[..], |prefix| &PREFIXES[prefix..=prefix]).to_vec();
-        let load = Load::new(self, leader, &signals);
-        self.clients =
-            Process::start(self.now_ms, load.run(prefixes, members, Dice::new(plan.seed).apart(23)));
+        let signals = self.start_load(leader, prefixes, 0, Dice::new(self.plan.seed).apart(23));
         let warm_ms = self.now_ms + WARM_UP_MS;
-        self.until("the warm-up ends", |world| (world.now_ms >= warm_ms).then_some(()))?;
+        self.wait("the warm-up ends", |world| world.now_ms >= warm_ms)?;
 
         let victim = (leader + 1 + phase.member % (members - 1)) % members;
         self.impair(victim, phase.fault, true);
@@ -129,9 +121,7 @@ impl World {
         }
         self.impair(victim, phase.fault, false);
         signals.is_over.store(true, Relaxed);
-        self.until("the lagging member catches up", |_| {
-            signals.have_all_caught_up.load(Relaxed).then_some(())
-        })?;
+        self.wait("the lagging member catches up", |_| signals.have_all_caught_up.load(Relaxed))?;
 
         let rebuilds = self.members[victim].rebuilds() - rebuilds;
         if phase.fault == Impairment::Burst && rebuilds > 0 {
@@ -146,37 +136,35 @@ impl World {
         self.stop_members()
     }
 
-    /// Starts the members on a fast network and fast disks, and returns the home leader once all serve.
-    pub(super) fn restart_on_fast_hardware(&mut self) -> Result<usize, String> {
-        let network = Delays { min_ms: 1, max_ms: 1, lost_one_in: 0 };
-        self.restart_with_short_logs(network, Times { min_ms: 0, max_ms: 0 }, |_| {})
-    }
-
-    /// Like [`World::restart_on_fast_hardware`], with these latencies, and the engine options that `adjust` sets.
+    /// Starts the members with these latencies, and the engine options that `adjust` sets. Returns the home
+    /// leader once all serve.
     pub(super) fn restart_with_short_logs(
         &mut self,
-        network: Delays,
-        disk: Times,
+        latencies: (Delays, Times),
         adjust: impl Fn(&mut engine::Options),
     ) -> Result<usize, String> {
-        let defaults = settings::of_flags(&["--bcrypt-cost=4"])?;
-        self.forget_removed_set();
-        self.limit_ms = self.now_ms + END_MS;
-        self.network.set_delays(network);
-        for member in &mut self.members {
-            member.set_disk_times(disk);
-            member.restart_with_defaults(self.now_ms, None, |settings| {
-                reset_limits(settings, &defaults);
-                settings.engine.log.segment_bytes = SEGMENT_BYTES;
-                settings.engine.log.prepare_after_bytes = u64::from(SEGMENT_BYTES) / 2;
-                settings.kept_log_bytes = BOUNDS.kept_bytes;
-                adjust(&mut settings.engine);
-            });
-        }
-        self.until("the members restart with the default policies", |world| {
-            let is_ready = |member: &Computer| member.has_served() && member.told().has_default_policies;
-            world.home_leader().filter(|_| world.members.iter().all(is_ready)).map(|(leader, _)| leader)
-        })
+        self.restart_members(latencies, None, |settings| {
+            settings.engine.log.segment_bytes = SEGMENT_BYTES;
+            settings.engine.log.prepare_after_bytes = u64::from(SEGMENT_BYTES) / 2;
+            settings.kept_log_bytes = BOUNDS.kept_bytes;
+            adjust(&mut settings.engine);
+        })?;
+        self.until_restarted(|world| world.home_leader().map(|(leader, _)| leader))
+    }
+
+    /// Starts clients of `member` that write `live_values` keys once, and keep overwriting each of
+    /// `prefixes`.
+    pub(super) fn start_load(
+        &mut self,
+        member: usize,
+        prefixes: Vec<&'static str>,
+        live_values: u64,
+        dice: Dice,
+    ) -> Arc<Signals> {
+        let (access, host, signals) = (self.access.clone(), self.members[member].host, Arc::default());
+        let load = Load { access, host, signals: Arc::clone(&signals), live_values };
+        self.clients = Process::start(self.now_ms, load.run(prefixes, self.members.len(), dice));
+        signals
     }
 
     /// Begins or ends the fault of `victim`, and the limit on the other members' disks.
@@ -207,7 +195,7 @@ impl World {
 }
 
 /// The clients, which all use one healthy member.
-pub(super) struct Load {
+struct Load {
     access: Access,
     host: Host,
     signals: Arc<Signals>,
@@ -216,17 +204,8 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub(super) fn new(world: &World, member: usize, signals: &Arc<Signals>) -> Load {
-        let (access, host) = (world.access.clone(), world.members[member].host);
-        Load { access, host, signals: Arc::clone(signals), live_values: 0 }
-    }
-
-    pub(super) fn with_live_values(self, live_values: u64) -> Load {
-        Load { live_values, ..self }
-    }
-
     /// Writes until the fault is over, and then waits until each of the `members` has the last write.
-    pub(super) async fn run(self, prefixes: Vec<&'static str>, members: usize, mut dice: Dice) {
+    async fn run(self, prefixes: Vec<&'static str>, members: usize, mut dice: Dice) {
         // Random bytes, so that compression saves nothing.
         let mut value = || Bytes::from_iter((0..VALUE_BYTES / 8).flat_map(|_| dice.draw().to_le_bytes()));
         let pause = Duration::from_millis(

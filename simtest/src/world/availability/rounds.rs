@@ -135,10 +135,10 @@ impl Cause {
 
 impl World {
     /// Runs the phase. All members are stopped before and after it.
-    pub(in crate::world) fn check_rounds(&mut self, plan: &Plan, rounds: &[Round]) -> Result<(), String> {
+    pub(in crate::world) fn check_rounds(&mut self, rounds: &[Round]) -> Result<(), String> {
         // A sync takes a tick at least, so that a fault can precede it.
-        let disk = Times { min_ms: plan.disk.min_ms.max(1), max_ms: plan.disk.max_ms.max(1) };
-        self.restart_with_short_logs(plan.network, disk, |engine| {
+        let disk = Times { min_ms: self.plan.disk.min_ms.max(1), max_ms: self.plan.disk.max_ms.max(1) };
+        self.restart_with_short_logs((self.plan.network, disk), |engine| {
             // The load must cause a flush every few seconds, and few entries stay in memory.
             (engine.memtable_bytes_max, engine.log.tail_bytes) = (4 << 10, 4 << 10);
         })?;
@@ -146,15 +146,15 @@ impl World {
         self.clients = Process::start(self.now_ms, Arc::clone(&probes).run());
         for round in rounds {
             self.trace.event("world", format_args!("{round:?}"));
-            self.aims = Aims::new(plan.set_size(), Vec::new(), None);
+            self.aims = Aims::new(self.plan.set_size(), Vec::new(), None);
             self.limit_ms = self.now_ms + END_MS + round.pair.total_ms();
-            self.run_round(plan, round, &probes)?;
+            self.run_round(round, &probes)?;
             if round.pair.first.ms >= HOUR_MS && self.aims.strikes > 0 {
                 self.coverage.count("faults_of_an_hour");
             }
             if round.cause == Some(Cause::AddLearner) {
                 probes.order(Order::RemoveLearner);
-                self.until("the learner is removed", |_| probes.is_idle().then_some(()))?;
+                self.wait("the learner is removed", |_| probes.is_idle())?;
             }
         }
         probes.finish();
@@ -162,7 +162,7 @@ impl World {
         self.stop_members()
     }
 
-    fn run_round(&mut self, plan: &Plan, round: &Round, probes: &Probes) -> Result<(), String> {
+    fn run_round(&mut self, round: &Round, probes: &Probes) -> Result<(), String> {
         if round.is_cold {
             self.kill_all();
         }
@@ -173,7 +173,7 @@ impl World {
         self.aims.arm(round.pair, self.now_ms + EVENT_MS);
         // The aim first learns the members' state.
         self.tick()?;
-        self.provoke(plan, round.cause, leader, probes);
+        self.provoke(round.cause, leader, probes);
         // The time limits count from `since_ms`: the last begin or end of a fault, the last transfer in a long one,
         // or the last time when the members did not have to serve.
         let (mut since_ms, mut returning) = (self.now_ms, Vec::new());
@@ -184,7 +184,8 @@ impl World {
             victims.dedup();
             returning.extend(victims.iter().filter(|it| !returning.contains(*it)).collect::<Vec<&usize>>());
             // A replacement takes a voter away too.
-            let must_serve = self.operator.is_none() && victims.len() <= usize::from(plan.set_size() >= 3);
+            let must_serve =
+                self.operator.is_none() && victims.len() <= usize::from(self.plan.set_size() >= 3);
             since_ms = if must_serve { since_ms.max(self.aims.changed_ms) } else { self.now_ms };
             let mut has_served = must_serve;
             for member in (0..self.members.len()).filter(|member| !victims.contains(member)) {
@@ -211,21 +212,22 @@ impl World {
                 earlier_transfers.get_or_insert(probes.transfers());
             }
             if is_quiet && must_serve && lasted_ms % QUIET_TRANSFER_MS < TELL_MS {
-                self.move_leader_among_others(plan, victims[0], probes);
+                self.move_leader_among_others(victims[0], probes);
                 since_ms = self.now_ms;
             }
             let next_ms = self.now_ms + if is_quiet { TELL_MS } else { 1 };
-            self.until("the round ends", |world| {
+            self.wait("the round ends", |world| {
                 if is_quiet {
                     world.now_ms = world.now_ms.next_multiple_of(QUIET_TICK_MS).min(next_ms);
                 }
-                (world.now_ms >= next_ms).then_some(())
+                world.now_ms >= next_ms
             })?;
         }
     }
 
-    fn provoke(&mut self, plan: &Plan, cause: Option<Cause>, leader: usize, probes: &Probes) {
-        let (now_ms, after) = (self.now_ms, |places| (leader + places) % plan.set_size());
+    fn provoke(&mut self, cause: Option<Cause>, leader: usize, probes: &Probes) {
+        let (now_ms, set_size) = (self.now_ms, self.plan.set_size());
+        let after = |places| (leader + places) % set_size;
         match cause {
             Some(Cause::MoveLeader(to)) => {
                 probes.order(Order::MoveLeader { leader, to: self.members[after(to)].told().id })
@@ -236,14 +238,8 @@ impl World {
             }
             Some(Cause::KillAll) => self.kill_all(),
             Some(Cause::Replace(member)) => {
-                let (member, at_once) = (after(member), std::time::Duration::ZERO);
-                self.members[member].part();
-                self.employ(Replacement {
-                    host: member + 1,
-                    noticed: at_once,
-                    as_learner: true,
-                    away: at_once,
-                });
+                self.members[after(member)].part();
+                self.employ(Replacement::at_once(after(member) + 1, true));
             }
             None => {}
         }
@@ -255,9 +251,9 @@ impl World {
         }
     }
 
-    fn move_leader_among_others(&self, plan: &Plan, victim: usize, probes: &Probes) {
+    fn move_leader_among_others(&self, victim: usize, probes: &Probes) {
         let Some((leader, _)) = self.home_leader() else { return };
-        if let Some(to) = (0..plan.set_size()).find(|member| ![victim, leader].contains(member)) {
+        if let Some(to) = (0..self.plan.set_size()).find(|member| ![victim, leader].contains(member)) {
             self.trace.event("world", format_args!("move-leader from member {leader} to {to}"));
             probes.order(Order::MoveLeader { leader, to: self.members[to].told().id });
         }

@@ -18,7 +18,7 @@ const TRIES: usize = 10;
 impl Driver<'_> {
     pub(super) fn diverge(&mut self, round: &Round) -> Result<(), String> {
         let majority = Vec::from_iter(round.victims.iter().map(|victim| victim.member));
-        let absent = Vec::from_iter((0..self.plan.members).filter(|at| !majority.contains(at)));
+        let absent = Vec::from_iter((0..self.world.plan.members).filter(|at| !majority.contains(at)));
         let (holder, losers) = (majority[0], &majority[1..]);
         let values = self.values_of(holder);
         let neighbour = self.dice.pick(&values);

@@ -30,11 +30,11 @@ mod round;
 
 use std::sync::Arc;
 
-use super::computer::Computer;
+use super::computer::{Computer, FOREVER_MS};
 use super::dice::Dice;
 use super::plan::Outage;
 use super::process::Process;
-use super::{Plan, World, settings_of};
+use super::{World, settings_of};
 use clients::{Clients, Pace};
 use copies::Copies;
 use plan::Crash;
@@ -49,12 +49,9 @@ const COPIES_MS: u64 = 250;
 const CHECK_MS: u64 = 1_000;
 /// Puts for each set before the first round: several segments.
 const FIRST_PUTS: usize = 160;
-/// A downtime that only [`Computer::start_at`] ends.
-const FOREVER_MS: u64 = u32::MAX as u64;
 
 struct Driver<'a> {
     world: &'a mut World,
-    plan: &'a Plan,
     clients: Arc<Clients>,
     copies: Copies,
     promises: Promises,
@@ -65,14 +62,13 @@ struct Driver<'a> {
 
 impl World {
     /// Runs `rounds` in a world that has not started yet.
-    pub(super) fn check_repair(&mut self, plan: &Plan, rounds: &[Round]) -> Result<(), String> {
-        self.members =
-            std::mem::take(&mut self.members).into_iter().map(|member| member.with_sets(None)).collect();
-        let dice = Dice::new(plan.seed).apart(21);
-        let clients = Clients::new(self.access.clone(), plan.members);
+    pub(super) fn check_repair(&mut self, rounds: &[Round]) -> Result<(), String> {
+        self.members.iter_mut().for_each(|member| member.duties.sets = None);
+        let dice = Dice::new(self.plan.seed).apart(21);
+        let clients = Clients::new(self.access.clone(), self.plan.members);
         self.clients = Process::start(self.now_ms, Arc::clone(&clients).run(dice.apart(1)));
-        let promises = Promises::new(settings_of(plan, 1).engine);
-        Driver { world: self, plan, clients, copies: Copies::default(), promises, crashes: Vec::new(), dice }
+        let promises = Promises::new(settings_of(&self.plan, 1).engine);
+        Driver { world: self, clients, copies: Copies::default(), promises, crashes: Vec::new(), dice }
             .run(rounds)
     }
 }
@@ -80,14 +76,14 @@ impl World {
 impl Driver<'_> {
     fn run(&mut self, rounds: &[Round]) -> Result<(), String> {
         self.audit()?;
-        self.write(FIRST_PUTS * self.plan.sets as usize)?;
+        self.write(FIRST_PUTS * self.world.plan.sets as usize)?;
         for round in rounds {
             self.world.trace.event("world", format_args!("repair: {round:?}"));
             self.run_round(round)?;
         }
         if self.clients.ledger.lock().destroyed.is_none() {
             // Restart all members, because some files are read only at startup.
-            let all = Vec::from_iter(0..self.plan.members);
+            let all = Vec::from_iter(0..self.world.plan.members);
             self.take_down(&all, Outage::Stop)?;
             if let Some(problem) = self.corruption() {
                 return Err(format!("corruption is left at the end: {problem}"));

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use engine::log::GroupId;
 use engine::{Engine, Options};
-use serde_json::Value;
 
 use super::files;
 use crate::world::computer::Computer;
 use crate::world::coverage::Coverage;
+use crate::world::installs::vote_term;
 
 pub(super) struct Promises {
     options: Options,
@@ -83,10 +83,8 @@ impl Promises {
             .map_err(|error| format!("the log of member {} does not open: {error}", member.host - 1))?
             .log;
         let promise = |group| {
-            let vote =
-                log.vote(group).map(|vote| serde_json::from_slice::<Value>(&vote).expect("a vote is JSON"));
-            let term = vote.map_or(0, |vote| vote["leader_id"]["term"].as_u64().expect("a vote has a term"));
-            (group, Promise { term, reach: log.bounds(group).unwrap_or_default().last })
+            let reach = log.bounds(group).unwrap_or_default().last;
+            (group, Promise { term: vote_term(&log, group).unwrap_or(0), reach })
         };
         Ok(log.groups().into_iter().map(promise).collect())
     }

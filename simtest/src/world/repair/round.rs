@@ -78,7 +78,7 @@ impl Driver<'_> {
             if is_due {
                 coverage.count(&format!("crashes_aimed_at_{}", name(trigger)));
                 let cut = if loses_power { Cut::Power } else { Cut::Kill };
-                members[member].disk.order(Ordered { after, in_table: false, in_frame: false, cut, down_ms });
+                members[member].disk.order(Ordered::new(cut, after, down_ms));
             }
             !is_due
         });
@@ -121,7 +121,7 @@ impl Driver<'_> {
         for outage in [Outage::Kill, Outage::Power] {
             self.take_down(&with(outage), outage)?;
         }
-        let (first, size) = (round.victims[0].member, self.plan.members / self.plan.sets as usize);
+        let (first, size) = (round.victims[0].member, self.world.plan.set_size());
         self.promises.record(&self.world.members[first / size * size..][..size])?;
 
         // Pick values from different raft entries. Otherwise an entry could end up corrupt on every member.

@@ -84,7 +84,7 @@ impl World {
     fn crash_in_move(&mut self, schedule: &mut Schedule) {
         let Some(&(place, role, outage, down_ms)) = schedule.crashes.first() else { return };
         let Some((from, to)) = schedule.sets.board().moving else { return };
-        if self.now_ms + down_ms >= self.calm_ms {
+        if self.now_ms + down_ms >= self.plan.calm_ms {
             return schedule.crashes.clear();
         }
         let leads = |member: &&Computer| member.told().leads_in.is_some();
