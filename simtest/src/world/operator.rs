@@ -5,21 +5,28 @@
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft::{Division, Origin};
 
-use super::Access;
+use super::computer::Computer;
 use super::member::peer_url;
 use super::network::Host;
 use super::process::Process;
+use super::sets::{self, Schedule};
 use super::trace::Trace;
+use super::{Access, World};
 use crate::client::{Client, Cluster, MemberRequest};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between retries and polls.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// How long the operator takes to notice a lost disk. It must act before the empty member stops waiting for
+/// its peers and serves clients.
+const NOTICED_MS: u64 = 4_000;
 
 /// The parameters of one member replacement.
 #[derive(Debug, Clone, Copy)]
@@ -74,6 +81,83 @@ impl Operator {
     pub(super) fn tick(&self, now_ms: u64) -> Vec<Order> {
         self.process.tick(now_ms);
         std::mem::take(&mut self.orders.lock())
+    }
+}
+
+impl World {
+    /// Starts to replace a member, unless it may hold the last copy of some data.
+    pub(super) fn replace(&mut self, at: usize, is_lost: bool, as_learner: bool, away_ms: u64) {
+        let has_no_data = |member: &Computer| member.is_copying() || member.is_to_come();
+        if !self.plan.changes_members() || self.operator.is_some() || self.members.iter().any(has_no_data) {
+            return;
+        }
+        if self.members[at].is_dismantled() || self.schedule.as_ref().is_some_and(Schedule::changes_members) {
+            return;
+        }
+        // A member that has the others' consent to discard its store relies on this disk before it starts
+        // copying.
+        let may_discard = |(other, member): (usize, &Computer)| other != at && member.has_rot();
+        if is_lost && self.members.iter().enumerate().any(may_discard) {
+            return;
+        }
+        let task = Replacement {
+            host: self.members[at].host,
+            noticed: Duration::from_millis(if is_lost { NOTICED_MS } else { 0 }),
+            as_learner,
+            away: Duration::from_millis(away_ms),
+        };
+        self.members[at].part();
+        if is_lost {
+            self.coverage.count("disks_lost");
+            // A sole founder must stay down: with an empty disk it would bootstrap a new cluster.
+            self.members[at].lose_disk(self.now_ms, self.plan.founders() > 1 || at > 0);
+        }
+        self.employ(task);
+    }
+
+    pub(super) fn employ(&mut self, task: Replacement) {
+        let hosts = if self.schedule.is_some() {
+            sets::hosts_of(sets::set_of(task.host))
+        } else {
+            1..=self.members.len()
+        };
+        self.operator = Some(Operator::start(self.now_ms, &self.access, hosts, task));
+        self.replacing.store(true, Ordering::Relaxed);
+    }
+
+    /// Runs the operator for a tick and executes its orders. If there is none, starts one for the next
+    /// joiner.
+    pub(super) fn operate(&mut self) {
+        let Some(operator) = &self.operator else {
+            // With replica sets, the schedule adds the members of a set together instead.
+            if let Some(joiner) =
+                self.members.iter().find(|member| member.is_to_come() && self.schedule.is_none())
+            {
+                self.employ(Replacement::at_once(joiner.host, false));
+            }
+            return;
+        };
+        let at = operator.host - 1;
+        for order in operator.tick(self.now_ms) {
+            self.trace.event("world", format_args!("replacing member {at}: {order:?}"));
+            match order {
+                Order::Begin(origin) => {
+                    // A new member installs its store in the same way as one that fell too far behind.
+                    self.coverage.count("installs");
+                    self.members[at].begin_anew(self.now_ms, *origin);
+                }
+                Order::Done => {
+                    self.coverage.count("members_replaced");
+                    self.coverage
+                        .count_if("members_replaced_in_a_later_set", self.members[at].is_in_a_later_set());
+                    self.replaced_ms = self.now_ms;
+                    self.operator = None;
+                    let more = self.members.iter().any(Computer::is_to_come);
+                    self.replacing.store(more, Ordering::Relaxed);
+                    return;
+                }
+            }
+        }
     }
 }
 
