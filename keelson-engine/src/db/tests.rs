@@ -32,24 +32,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{Commit, Db, DbOptions};
+use crate::disk::cut::CutDisk;
 use crate::disk::{Disk, MemoryDisk};
 use crate::engine::Options;
+use crate::engine::tests::world::small_log;
 use crate::error::Result;
-use crate::log::LogOptions;
 
 /// A store without threads, whose segments, memtables and tables are so small that a few hundred writes fill
 /// many.
 fn small() -> DbOptions {
-    let log = LogOptions {
-        segment_bytes: 32 << 10,
-        tail_bytes: 8 << 10,
-        frame_bytes_max: 6 << 10,
-        prepare_after_bytes: 48 << 10,
-        reserve_bytes: 40 << 10,
-        ..LogOptions::default()
-    };
     let engine = Options {
-        log,
+        log: small_log(),
         memtable_bytes_max: 4 << 10,
         log_bytes_max_since_flush: 128 << 10,
         block_cache_bytes: 128 << 10,
@@ -64,7 +57,7 @@ fn unthreaded() -> DbOptions {
     DbOptions { threads: false, ..DbOptions::default() }
 }
 
-fn open(disk: &MemoryDisk) -> Db {
+fn open(disk: &(impl Disk + Clone + 'static)) -> Db {
     open_with(disk, small())
 }
 
@@ -72,8 +65,16 @@ fn open_with(disk: &(impl Disk + Clone + 'static), options: DbOptions) -> Db {
     Db::open_on(Arc::new(disk.clone()), options).unwrap_or_else(|error| panic!("no start: {error}"))
 }
 
-fn open_on(disk: Arc<dyn Disk>) -> Db {
-    Db::open_on(disk, small()).unwrap_or_else(|error| panic!("no start: {error}"))
+/// A new small store, and its disk.
+fn fresh() -> (MemoryDisk, Db) {
+    let disk = MemoryDisk::new();
+    (disk.clone(), open(&disk))
+}
+
+/// The same on a disk that captures crash images.
+fn fresh_with_cuts(seed: u64) -> (CutDisk, Db) {
+    let disk = CutDisk::new(MemoryDisk::new(), seed);
+    (disk.clone(), open(&disk))
 }
 
 /// Does upkeep until there is none.

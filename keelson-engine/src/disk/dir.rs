@@ -611,17 +611,9 @@ mod tests {
     fn a_directory_is_made_with_those_above_it() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("a/b/c");
-        for _ in 0..2 {
-            DirDisk::open_or_create(&path)
-                .unwrap()
-                .create("file")
-                .map(drop)
-                .or_else(|error| match error.kind() {
-                    io::ErrorKind::AlreadyExists => Ok(()),
-                    _ => Err(error),
-                })
-                .unwrap();
-        }
+        let create = || DirDisk::open_or_create(&path).unwrap().create("file").map(drop);
+        create().unwrap();
+        assert_eq!(create().unwrap_err().kind(), io::ErrorKind::AlreadyExists);
         assert!(path.join("file").exists());
         let error = DirDisk::open_or_create(&path.join("file/d")).unwrap_err();
         assert!(matches!(error, Error::Io { .. }), "a file is no directory: {error}");

@@ -526,6 +526,20 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
+    impl MemoryDisk {
+        /// The names that end in `suffix`.
+        pub(crate) fn files(&self, suffix: &str) -> Vec<String> {
+            self.list().unwrap().into_iter().filter(|name| name.ends_with(suffix)).collect()
+        }
+
+        /// Replaces a file by a changed copy, as [`MemoryDisk::put_file`] does.
+        pub(crate) fn edit_file(&self, name: &str, edit: impl FnOnce(&mut Vec<u8>)) {
+            let mut bytes = self.file_bytes(name).unwrap();
+            edit(&mut bytes);
+            self.put_file(name, bytes);
+        }
+    }
+
     fn write(file: &Arc<dyn File>, offset: u64, bytes: &[u8]) {
         file.write_at(offset, &[IoSlice::new(bytes)]).unwrap();
     }

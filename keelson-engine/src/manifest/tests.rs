@@ -104,10 +104,8 @@ fn a_torn_edit_is_dropped_and_never_appended_to() {
     let whole = disk.file_bytes(&name).unwrap();
     let record = edit_record(5, &edit(4));
     for cut in 0..record.len() {
-        let mut bytes = whole.clone();
-        bytes.extend_from_slice(&record[..cut]);
         let torn = disk.crash(0);
-        torn.put_file(&name, bytes);
+        torn.put_file(&name, [&whole, &record[..cut]].concat());
         let mut manifest = reopen(&torn).unwrap().unwrap();
         assert_eq!(manifest.state(), &before, "cut at {cut}");
         assert_eq!(manifest.is_settled(), cut == 0);
@@ -159,8 +157,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
     #[test]
     fn a_power_cut_loses_no_committed_edit(edits in 1u64..6, fail_at in 0u64..6, seed in any::<u64>()) {
-        let disk = MemoryDisk::new();
-        let mut manifest = Manifest::create(Arc::new(disk.clone()), &[]).unwrap();
+        let (disk, mut manifest) = created(0);
         let mut allowed = vec![manifest.state().clone()];
         for uid in 1..=edits {
             if uid == fail_at {

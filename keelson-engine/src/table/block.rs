@@ -547,6 +547,16 @@ pub(crate) mod tests {
         Ok(entries)
     }
 
+    /// Reads `bytes` in every way, and ignores the errors.
+    fn read_all(bytes: Vec<u8>) {
+        let Ok(block) = Block::new(bytes.into()) else { return };
+        let mut interval = Interval::default();
+        let _ = (walk(&block, b""), walk(&block, b"a"));
+        for at in 0..block.n_intervals() {
+            let _ = block.interval(at, &mut interval);
+        }
+    }
+
     proptest! {
         #[test]
         fn entries_come_back_and_are_found(entries in any_entries()) {
@@ -586,12 +596,7 @@ pub(crate) mod tests {
             let mut counted = bytes.clone();
             counted.put_u32_le(n);
             for bytes in [bytes, framed, counted] {
-                let Ok(block) = Block::new(bytes.into()) else { continue };
-                let mut interval = Interval::default();
-                let _ = (walk(&block, b""), walk(&block, b"a"));
-                for at in 0..block.n_intervals() {
-                    let _ = block.interval(at, &mut interval);
-                }
+                read_all(bytes);
             }
         }
 
@@ -600,13 +605,7 @@ pub(crate) mod tests {
             let mut bytes = build(&entries);
             let at = at.index(bytes.len());
             bytes[at] ^= 1 << bit;
-            if let Ok(block) = Block::new(bytes.into()) {
-                let mut interval = Interval::default();
-                let _ = (walk(&block, b""), walk(&block, b"a"));
-                for at in 0..block.n_intervals() {
-                    let _ = block.interval(at, &mut interval);
-                }
-            }
+            read_all(bytes);
         }
     }
 }

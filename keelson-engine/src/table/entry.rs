@@ -143,3 +143,12 @@ impl Found {
         }
     }
 }
+
+#[cfg(test)]
+impl Write {
+    /// The first version of a key without a lease, and the first change of revision `main`.
+    pub(crate) fn first(key: impl Into<Bytes>, main: i64, weight: i8, value: Option<Value>) -> Write {
+        let (key, revision) = (key.into(), Revision { main, sub: 0 });
+        Write { space: Space::Kv, key, revision, create: main, version: 1, lease: 0, weight, value }
+    }
+}

@@ -1,6 +1,6 @@
 //! Large commits: their lookups, the bytes that they write, and the files that remain.
 
-use super::{open, open_with, settle, unthreaded};
+use super::{fresh, open, open_with, settle, unthreaded};
 use crate::db::Db;
 use crate::disk::{Disk, MemoryDisk};
 
@@ -14,8 +14,7 @@ fn put_all(db: &Db, keys: impl Iterator<Item = u16>, value: &[u8]) {
 }
 
 fn files(disk: &MemoryDisk, suffix: &str) -> impl Iterator<Item = u64> {
-    let names = disk.list().unwrap().into_iter().filter(move |name| name.ends_with(suffix));
-    names.map(|name| disk.open(&name).unwrap().len().unwrap())
+    disk.files(suffix).into_iter().map(|name| disk.open(&name).unwrap().len().unwrap())
 }
 
 #[test]
@@ -56,8 +55,7 @@ fn zeros_are_written_ahead_only_for_short_commits() {
 
 #[test]
 fn stopping_maintenance_leaves_only_the_tables_of_its_manifest() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     for first in 0..4 {
         put_all(&db, (first..2000).step_by(4), b"value");
         while db.stats().memtable_bytes > 0 {

@@ -1,6 +1,6 @@
 //! Which reads reach the files, shown by corrupting a value or an index block there.
 
-use super::{flush, open, open_with, put_all, unthreaded};
+use super::{flush, fresh, open, open_with, put_all, unthreaded};
 use crate::db::Db;
 use crate::disk::{Disk, MemoryDisk};
 use crate::error::Error;
@@ -8,8 +8,7 @@ use crate::error::Error;
 /// A store whose first values have left the log's tail, and a function that flips a bit in the value of
 /// key 5.
 fn store() -> (Db, impl Fn()) {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     for number in 1..=60 {
         db.put([number], [number; 500]).unwrap();
     }
@@ -94,7 +93,7 @@ fn one_table(disk: &MemoryDisk) -> (Db, String) {
     let db = open_with(disk, options);
     put_all(&db, (0..2000u16).map(|key| (key.to_be_bytes(), "value")));
     flush(&db);
-    (db, disk.list().unwrap().into_iter().find(|name| name.ends_with(".tab")).unwrap())
+    (db, disk.files(".tab").remove(0))
 }
 
 #[test]

@@ -1,11 +1,9 @@
 //! Checkpoints share files with their store, and both can then change independently.
 
 use std::path::Path;
-use std::sync::Arc;
 
-use super::{open, open_on, settle, small};
+use super::{fresh, fresh_with_cuts, open, settle, small};
 use crate::db::{Db, DbOptions};
-use crate::disk::cut::CutDisk;
 use crate::disk::observed::ObservedDisk;
 use crate::disk::{Disk, MemoryDisk, sharing};
 use crate::error::Error;
@@ -46,8 +44,7 @@ fn churn(db: &Db) {
 
 #[test]
 fn a_checkpoint_stays_as_it_was_while_the_store_goes_on_and_the_other_way_round() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     write(&db, 300);
     db.compact(250).unwrap();
     write(&db, 7);
@@ -92,8 +89,7 @@ fn a_checkpoint_stays_as_it_was_while_the_store_goes_on_and_the_other_way_round(
 fn a_power_cut_during_a_checkpoint_leaves_the_store_and_a_whole_checkpoint_or_none() {
     let (mut whole, mut none, mut originals) = (0, 0, 0);
     for seed in 0..25 {
-        let disk = CutDisk::new(MemoryDisk::new(), seed);
-        let db = open_on(Arc::new(disk.clone()));
+        let (disk, db) = fresh_with_cuts(seed);
         write(&db, 100 + seed.cast_signed());
         disk.take_images();
         let latest = db.revision();
@@ -146,7 +142,7 @@ fn on_real_files_a_checkpoint_is_links_and_opens_beside_the_store() {
 #[test]
 fn without_hard_links_no_file_is_lost_to_reclamation_or_reuse() {
     let disk = MemoryDisk::new();
-    let db = open_on(Arc::new(ObservedDisk::over(&disk)));
+    let db = open(&ObservedDisk::over(&disk));
     write(&db, 300);
     db.checkpoint("/copied").unwrap();
     let held = db.sequencer().engine.hold_checkpoint(Path::new("/held")).unwrap();

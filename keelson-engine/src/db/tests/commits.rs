@@ -4,18 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{open, open_on, settle, small};
+use super::{fresh, fresh_with_cuts, open, settle, small};
 use crate::db::{Db, DbOptions};
 use crate::disk::MemoryDisk;
-use crate::disk::cut::CutDisk;
 use crate::disk::observed::ObservedDisk;
 use crate::engine::Engine;
 use crate::error::Error;
 
 #[test]
 fn each_change_is_a_revision_and_all_of_them_are_there_after_a_restart() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     assert_eq!((db.revision(), db.get("a").unwrap()), (0, None));
     let long = "long ".repeat(100);
     assert_eq!(db.put("a", "1").unwrap(), 1);
@@ -48,9 +46,7 @@ fn each_change_is_a_revision_and_all_of_them_are_there_after_a_restart() {
 fn every_image_of_a_power_cut_has_what_was_acknowledged_and_no_gap() {
     let (mut images, mut ahead, mut flushed) = (0, 0, 0);
     for seed in 0..6 {
-        let memory = MemoryDisk::new();
-        let disk = CutDisk::new(memory.clone(), seed);
-        let db = open_on(Arc::new(disk.clone()));
+        let (disk, db) = fresh_with_cuts(seed);
         for revision in 1..=400i64 {
             // Each value contains its revision, so the test can check that a prefix of the commits survived.
             let key = format!("{:02}", revision % 37);
@@ -158,8 +154,7 @@ fn after_a_failed_sync_nothing_is_accepted_and_what_was_acknowledged_is_kept() {
 
 #[test]
 fn a_full_disk_takes_deletions_and_then_more() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     settle(&db);
     disk.set_room(300 << 10);
     let mut key = 0;

@@ -1,12 +1,10 @@
 //! Deletions that are large enough for a memtable of their own. Their memory is tested in `costs`.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::{damages, open, open_on, settle};
+use super::{damages, fresh_with_cuts, open, settle, submit};
 use crate::db::Db;
 use crate::disk::MemoryDisk;
-use crate::disk::cut::CutDisk;
 
 /// More than a scan or a flush takes from a memtable at once.
 const ROWS: u16 = 600;
@@ -35,8 +33,7 @@ fn check(db: &Db, place: &str) {
 fn a_power_cut_leaves_all_of_a_deleted_keyspace_or_none() {
     let (mut lost, mut replayed, mut flushed) = (0, 0, 0);
     for seed in 0..6 {
-        let disk = CutDisk::new(MemoryDisk::new(), seed);
-        let db = open_on(Arc::new(disk.clone()));
+        let (disk, db) = fresh_with_cuts(seed);
         let mut transaction = db.begin();
         for keyspace in NAMES.map(|name| db.keyspace(name).unwrap()) {
             (0..ROWS).for_each(|row| transaction.put_in(&keyspace, row.to_be_bytes(), "v"));
@@ -73,9 +70,7 @@ fn a_key_starts_again_after_the_tombstones_of_a_large_deletion_are_compacted() {
     db.reclaim_space().unwrap();
     assert_eq!(db.stats().table_versions, 0);
     // A commit that is not applied yet makes the next one consult the recent changes.
-    let mut pending = db.begin();
-    pending.put("other", "");
-    pending.submit().unwrap();
+    submit(&db, "other", "").unwrap();
     db.put([19], "new").unwrap();
     assert_eq!(db.history([19]).next().unwrap().unwrap().version, 1);
     assert_eq!(db.snapshot().count(..).unwrap(), 2);

@@ -5,9 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{flush, open, open_on, settle, small};
+use super::{flush, fresh, fresh_with_cuts, open, settle, small};
 use crate::db::{Db, OpenOptions};
-use crate::disk::cut::CutDisk;
 use crate::disk::{DirDisk, Disk, MemoryDisk};
 use crate::error::{Error, Result};
 
@@ -16,15 +15,12 @@ fn kind<T: std::fmt::Debug>(result: Result<T>) -> Option<ErrorKind> {
 }
 
 fn submit(db: &Db) -> Result<i64> {
-    let mut transaction = db.begin();
-    transaction.put("submitted", "");
-    Ok(transaction.submit()?.revision())
+    Ok(super::submit(db, "submitted", "")?.revision())
 }
 
 #[test]
 fn a_read_only_store_recovers_from_a_crash_without_writing() {
-    let disk = CutDisk::new(MemoryDisk::new(), 1);
-    let db = open_on(Arc::new(disk.clone()));
+    let (disk, db) = fresh_with_cuts(1);
     disk.take_images();
     for number in 0..60 {
         db.put([number], [number; 900]).unwrap();
@@ -59,7 +55,8 @@ fn readers_share_an_unwritable_directory_and_exclude_a_writer() {
         }
     };
     chmod(0o555);
-    let readers = [read_only.open(path).unwrap(), open_on(Arc::new(DirDisk::open_read_only(path).unwrap()))];
+    let directory = Arc::new(DirDisk::open_read_only(path).unwrap());
+    let readers = [read_only.open(path).unwrap(), Db::open_on(directory, small()).unwrap()];
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o555);
     chmod(0o700);
     for db in readers {
@@ -97,8 +94,7 @@ fn a_missing_store_is_not_created() {
 
 #[test]
 fn close_syncs_and_returns_errors() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     submit(&db).unwrap();
     assert!(matches!(db.clone().close(), Err(Error::Refused(_))));
     assert_eq!(open(&disk.crash(0)).revision(), 1);
@@ -126,8 +122,7 @@ fn close_syncs_and_returns_errors() {
 
 #[test]
 fn debug_output_is_short_and_has_no_data() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     for number in 0..50 {
         db.put(format!("secret {number}"), "secret").unwrap();
     }

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use super::{open, open_with, settle, small};
+use super::{fresh, open, open_with, settle, small};
 use crate::db::{Change, DbOptions};
 use crate::disk::MemoryDisk;
 use crate::error::Error;
 
 #[test]
 fn what_is_compacted_cannot_be_read_and_gives_its_space_back_after_a_restart_too() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     let value = |revision: i64| format!("{revision} {}", "v".repeat(500));
     for revision in 1..=1000i64 {
         db.put(format!("{}", revision % 20), value(revision)).unwrap();
@@ -59,8 +58,7 @@ fn upkeep_gives_up_what_need_not_be_kept() {
 
 #[test]
 fn a_feed_tells_every_change_from_its_revision_on_in_whole_revisions() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     for number in 0..200 {
         let mut transaction = db.begin();
         transaction.put("a", format!("{number}"));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::compression::{compact_all, dictionary_ids, open_compressed};
-use super::{damages, golden_directory, open, open_on, settle, small};
+use super::{damages, fresh, golden_directory, open, settle, small};
 use crate::compression::examples::object;
 use crate::db::{Db, Feed, Iter, OpenOptions};
 use crate::disk::MemoryDisk;
@@ -115,7 +115,7 @@ fn transactions_across_keyspaces_survive_merges_and_power_cuts() {
     };
     let (mut dice, memory) = (Dice(1), MemoryDisk::new());
     let disk = CutDisk::new(memory.clone(), 2);
-    let db = open_on(Arc::new(disk.clone()));
+    let db = open(&disk);
     let (mut models, mut images) = (vec![<[BTreeMap<Bytes, Bytes>; 3]>::default()], 0);
     for revision in 1..=300u64 {
         let (mut model, mut transaction) = (models[models.len() - 1].clone(), db.begin());
@@ -161,8 +161,7 @@ fn transactions_across_keyspaces_survive_merges_and_power_cuts() {
 
 #[test]
 fn only_a_put_into_a_keyspace_raises_the_format() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     let users = db.keyspace("users").unwrap();
     users.delete("ann").unwrap();
     // Leaves a flush pending that began in the old format.

@@ -3,15 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{flush, open, open_on, open_with, settle, small, unthreaded};
+use super::{flush, fresh, open, open_with, put_all, settle, small, unthreaded};
 use crate::db::{Db, DbOptions};
 use crate::disk::cut::CutDisk;
 use crate::disk::{Disk, MemoryDisk};
 use crate::error::Error;
-
-fn segments(disk: &MemoryDisk) -> Vec<String> {
-    disk.list().unwrap().into_iter().filter(|name| name.ends_with(".seg")).collect()
-}
 
 fn clear(disk: &dyn Disk) {
     disk.list().unwrap().iter().for_each(|name| disk.remove(name).unwrap());
@@ -36,7 +32,7 @@ fn a_checkpoint_keeps_no_preallocated_space_and_uses_none_up() {
             settle(&db);
         }
         let is_full = |name: &String| disk.open(name).unwrap().len().unwrap() == 2 << 20;
-        (segments(&disk).into_iter().filter(is_full).collect::<Vec<_>>(), db.directory_bytes().unwrap())
+        (disk.files(".seg").into_iter().filter(is_full).collect::<Vec<_>>(), db.directory_bytes().unwrap())
     };
     let (before, after) = (preallocated_after(3), preallocated_after(20));
     assert_eq!((before.0.len(), &before.0), (2, &after.0));
@@ -45,15 +41,14 @@ fn a_checkpoint_keeps_no_preallocated_space_and_uses_none_up() {
 
 #[test]
 fn untrimmed_segments_shrink_once_no_other_store_shares_them() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     (0..5).for_each(|_| back_up(&db, &disk));
     // Closing would otherwise add a table.
     flush(&db);
     let trimmed = db.directory_bytes().unwrap();
     drop(db);
     let other = disk.make_directory(Path::new("/other")).unwrap();
-    for name in &segments(&disk)[..5] {
+    for name in &disk.files(".seg")[..5] {
         disk.open(name).unwrap().set_len(32 << 10).unwrap();
         disk.link(name, Path::new("/other")).unwrap();
     }
@@ -70,7 +65,7 @@ fn trimming_and_reusing_segments_survives_power_cuts() {
     for seed in 0..4 {
         let memory = MemoryDisk::new();
         let disk = CutDisk::new(memory.clone(), seed);
-        let db = open_on(Arc::new(disk.clone()));
+        let db = open(&disk);
         for _ in 0..12 {
             disk.acknowledge(db.put("key", [1; 8000]).unwrap().cast_unsigned());
             db.checkpoint("/backup").unwrap();
@@ -88,8 +83,7 @@ fn trimming_and_reusing_segments_survives_power_cuts() {
 
 #[test]
 fn either_record_of_the_log_end_suffices_after_trimming() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     back_up(&db, &disk);
     for offset in [20, 4096 + 20] {
         let image = disk.crash(1);
@@ -269,8 +263,7 @@ fn deleting_many_small_rows_frees_a_full_disk() {
 
 #[test]
 fn checkpoints_on_a_full_disk_leave_the_reserve_to_deletes() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     db.put("key", "value").unwrap();
     settle(&db);
     disk.set_room(0);
@@ -288,8 +281,7 @@ fn checkpoints_on_a_full_disk_leave_the_reserve_to_deletes() {
 #[test]
 fn a_commit_larger_than_the_free_space_fails_alone() {
     for limit in [MemoryDisk::set_room, MemoryDisk::set_quota] {
-        let disk = MemoryDisk::new();
-        let db = open(&disk);
+        let (disk, db) = fresh();
         db.put("a", "1").unwrap();
         settle(&db);
         limit(&disk, 1 << 20);
@@ -312,22 +304,18 @@ fn a_tick_alone_keeps_the_reserve_and_the_next_segments() {
     fill(&db, [0; 150]);
     db.compact(db.revision()).unwrap();
     settle(&db);
-    assert!(segments(&disk).len() > 8);
+    assert!(disk.files(".seg").len() > 8);
     let engine = &db.sequencer().engine;
     assert_eq!((0..10).position(|_| engine.tick()), Some(5));
     settle(&db);
-    assert_eq!(segments(&disk).len(), 3);
+    assert_eq!(disk.files(".seg").len(), 3);
     assert_eq!(disk.open("RESERVE").unwrap().len().unwrap(), 128 * MIB as u64);
 }
 
 /// Loads rows whose keys alone exceed the slack of an idle store.
 fn load_rows(db: &Db) {
     for batch in 0..20u32 {
-        let mut transaction = db.begin();
-        for row in batch * 500..(batch + 1) * 500 {
-            transaction.put(row.to_be_bytes().repeat(125), [1; 200]);
-        }
-        transaction.commit().unwrap();
+        put_all(db, (batch * 500..(batch + 1) * 500).map(|row| (row.to_be_bytes().repeat(125), [1; 200])));
         settle(db);
     }
 }

@@ -1,6 +1,6 @@
 //! Examples of transactions. The randomized tests are in `histories`.
 
-use super::{open, open_with, submit};
+use super::{fresh, open, open_with, submit};
 use crate::db::{Db, DbOptions};
 use crate::disk::MemoryDisk;
 use crate::error::Error;
@@ -151,8 +151,7 @@ fn transfers_by_many_threads_lose_nothing() {
 
 #[test]
 fn submitted_transactions_share_a_sync_and_a_conflict_waits_for_what_caused_it() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     let before = disk.syncs();
     let commits: Vec<_> = (1..=50).map(|number| submit(&db, &format!("{number}"), "x").unwrap()).collect();
     assert_eq!((db.revision(), disk.syncs()), (0, before), "nothing is written before somebody waits");

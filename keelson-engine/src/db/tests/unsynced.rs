@@ -6,19 +6,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{damages, open, open_on, small};
+use super::{damages, fresh, fresh_with_cuts, open, small};
 use crate::db::threads::now;
 use crate::db::{Db, DbOptions};
 use crate::disk::MemoryDisk;
-use crate::disk::cut::{CutDisk, Dice};
+use crate::disk::cut::Dice;
 use crate::error::Error;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
 #[test]
 fn every_kind_of_write_is_visible_without_a_sync() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     db.keyspace("named").unwrap().put("a", "raises the format").unwrap();
     let (unsynced, mut feed, syncs) = (db.unsynced(), db.changes_after(1).unwrap(), disk.syncs());
     let mut loser = unsynced.begin();
@@ -48,8 +47,7 @@ fn each_documented_call_makes_them_durable() {
         |db| _ = db.upkeep_step(1).unwrap(),
     ];
     for call in calls {
-        let disk = MemoryDisk::new();
-        let db = open(&disk);
+        let (disk, db) = fresh();
         db.unsynced().put("a", "1").unwrap();
         call(&db);
         assert_eq!(open(&disk.crash(0)).get("a").unwrap().unwrap(), "1");
@@ -147,8 +145,8 @@ fn crash_images_have_complete_commits_up_to_the_last_sync_at_least() {
     let (mut images, mut behind, mut merges, mut seed) = (0, 0, 0, 0);
     while images < wanted {
         seed += 1;
-        let (disk, mut dice) = (CutDisk::new(MemoryDisk::new(), seed), Dice(seed));
-        let db = open_on(Arc::new(disk.clone()));
+        let (disk, db) = fresh_with_cuts(seed);
+        let mut dice = Dice(seed);
         let mut states = vec![BTreeMap::<Bytes, Bytes>::new()];
         for revision in 1..=250u8 {
             let is_synced = dice.below(20) == 0;

@@ -1,7 +1,7 @@
 //! Maintenance reclaims space on a full disk and under load, and keeps recovery short.
 
-use super::{open, open_with, settle, small};
-use crate::disk::{Disk, MemoryDisk};
+use super::{fresh, open, open_with, settle, small};
+use crate::disk::MemoryDisk;
 use crate::engine::Work;
 use crate::error::Error;
 use std::sync::Arc;
@@ -13,8 +13,7 @@ fn what_is_deleted_makes_room<K: Iterator<Item = usize>>(
     len: usize,
     deleted: impl Fn(usize) -> K,
 ) {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     settle(&db);
     limit(&disk, 1 << 20);
     let mut keys = 0;
@@ -51,8 +50,7 @@ fn what_is_deleted_in_a_full_quota_makes_room() {
 
 #[test]
 fn a_file_that_cannot_be_removed_holds_up_nothing_else() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     let write = || {
         for number in 0..2000 {
             db.put(format!("{}", number % 100), "v".repeat(100)).unwrap();
@@ -69,8 +67,7 @@ fn a_file_that_cannot_be_removed_holds_up_nothing_else() {
     assert!(after.flushes > before.flushes + 5 && after.merges > before.merges, "{before:?} {after:?}");
     disk.fail_removals(false);
     settle(&db);
-    let tables = disk.list().unwrap().iter().filter(|name| name.ends_with(".tab")).count();
-    assert_eq!(tables as u64, db.stats().tables, "what was left is removed later");
+    assert_eq!(disk.files(".tab").len() as u64, db.stats().tables, "what was left is removed later");
 }
 
 #[test]
@@ -108,8 +105,7 @@ fn a_start_reads_little_however_short_the_runs_were() {
 
 #[test]
 fn a_corrupt_table_that_stops_merges_is_reported() {
-    let disk = MemoryDisk::new();
-    let db = open(&disk);
+    let (disk, db) = fresh();
     // Ascending keys: no commit reads an older table.
     let mut steps = (0..2000).map(|number| {
         db.put(format!("{number:04}"), "v").unwrap();
@@ -117,7 +113,7 @@ fn a_corrupt_table_that_stops_merges_is_reported() {
         db.upkeep_step(1 << 20).unwrap()
     });
     assert!(steps.any(|work| matches!(work, Work::Flushed(_))));
-    let table = disk.list().unwrap().into_iter().find(|name| name.ends_with(".tab")).unwrap();
+    let table = disk.files(".tab").remove(0);
     disk.flip_bit(&table, 100, 0);
     assert!(steps.any(|work| matches!(work, Work::Damaged(_))));
     let troubles = db.take_troubles();

@@ -101,8 +101,7 @@ fn a_flipped_bit_anywhere_is_told_with_its_file_or_does_no_harm() {
 #[test]
 fn all_damage_is_told_not_the_first_alone() {
     let world = filled();
-    let names = world.disk.list().unwrap();
-    let tables: Vec<&String> = names.iter().filter(|name| name.ends_with(".tab")).collect();
+    let tables = world.disk.files(".tab");
     let segments = inspect(&(Arc::new(world.disk.clone()) as Arc<dyn Disk>)).unwrap().log.segments;
     let disk = world.disk.crash(0);
     for table in &tables {
@@ -115,7 +114,7 @@ fn all_damage_is_told_not_the_first_alone() {
     }
     disk.remove(&segments[1].file).unwrap();
     let damages = checked(&disk).damages;
-    for table in tables {
+    for table in &tables {
         assert!(damages.iter().any(|damage| damage.file == *table), "{table}: {damages:?}");
     }
     assert!(damages.iter().filter(|damage| damage.file == oldest.file).count() >= 2, "{damages:?}");
@@ -149,9 +148,7 @@ fn a_torn_end_is_no_damage_and_a_cut_one_is() {
     world.engine.note_end().unwrap();
     let newest =
         inspect(&(Arc::new(world.disk.clone()) as Arc<dyn Disk>)).unwrap().log.segments.pop().unwrap();
-    let mut bytes = world.disk.file_bytes(&newest.file).unwrap();
-    bytes[newest.used_bytes as usize - 600..].fill(0);
-    world.disk.put_file(&newest.file, bytes);
+    world.disk.edit_file(&newest.file, |bytes| bytes[newest.used_bytes as usize - 600..].fill(0));
     let damages = checked(&world.disk).damages;
     assert!(damages.iter().any(|damage| damage.file == newest.file), "{damages:?}");
 }

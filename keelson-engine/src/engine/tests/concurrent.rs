@@ -11,7 +11,7 @@ use crate::disk::MemoryDisk;
 use crate::engine::{Engine, Options};
 use crate::error::Error;
 use crate::table::{Applied, Direction, KeyRange, Write};
-use crate::types::{Revision, Space, Value};
+use crate::types::{Space, Value};
 
 const KEYS: i64 = 500;
 const REVISIONS: i64 = 6000;
@@ -27,15 +27,10 @@ fn write(main: i64, exists: &mut [bool]) -> Write {
         (true, true) => -1,
     };
     *exists = !delete;
+    let value = (!delete).then(|| Value::Inline(Bytes::from(main.to_le_bytes().to_vec())));
     Write {
-        space: Space::Kv,
-        key: Bytes::from(format!("{number:04}")),
-        revision: Revision { main, sub: 0 },
         create: if delete { 0 } else { main },
-        version: 1,
-        lease: 0,
-        weight,
-        value: (!delete).then(|| Value::Inline(Bytes::from(main.to_le_bytes().to_vec()))),
+        ..Write::first(format!("{number:04}"), main, weight, value)
     }
 }
 

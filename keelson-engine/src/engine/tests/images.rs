@@ -6,11 +6,10 @@
 
 use std::sync::Arc;
 
-use super::world::{Wish, World, options};
+use super::world::{Wish, World, options, small_log};
 use crate::disk::MemoryDisk;
 use crate::disk::cut::{CutDisk, Dice, Image};
 use crate::engine::Options;
-use crate::log::LogOptions;
 use crate::table::KeyRange;
 
 /// The default for `KEELSON_CRASH_IMAGES`.
@@ -37,21 +36,6 @@ struct Coverage {
     of_runs: u64,
     /// Images that took more writes after recovery, and crashed again.
     continued: u64,
-}
-
-fn small() -> Options {
-    Options {
-        log: LogOptions {
-            segment_bytes: 32 << 10,
-            tail_bytes: 8 << 10,
-            frame_bytes_max: 6 << 10,
-            prepare_after_bytes: 48 << 10,
-            reserve_bytes: 40 << 10,
-            ..LogOptions::default()
-        },
-        memtable_bytes_max: 32 << 10,
-        ..options()
-    }
 }
 
 fn random_txns(dice: &mut Dice) -> Vec<Vec<Wish>> {
@@ -98,7 +82,8 @@ fn history(seed: u64, coverage: &mut Coverage) {
     let mut dice = Dice(seed);
     let memory = MemoryDisk::new();
     let disk = CutDisk::new(memory.clone(), !seed);
-    let mut world = World::on(memory, Arc::new(disk.clone()), small());
+    let options = Options { log: small_log(), memtable_bytes_max: 32 << 10, ..options() };
+    let mut world = World::on(memory, Arc::new(disk.clone()), options);
     let wanted = coverage.images + IMAGES_PER_HISTORY;
     for _ in 0..120 {
         step(&mut world, &mut dice, |acked| disk.acknowledge(acked));

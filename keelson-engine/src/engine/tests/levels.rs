@@ -13,7 +13,7 @@ use crate::engine::{Engine, Options, Work};
 use crate::log::LogOptions;
 use crate::table::choice::NEWEST_CROWDED;
 use crate::table::{Applied, KeyRange, Write};
-use crate::types::{Revision, Space, Value};
+use crate::types::{Space, Value};
 
 /// The default for `KEELSON_LEVEL_KEYS`.
 const KEYS: u64 = 10_000;
@@ -32,17 +32,9 @@ fn engine() -> Engine {
 }
 
 fn put(number: u64, main: i64, is_new: bool) -> Write {
-    Write {
-        space: Space::Kv,
-        key: Bytes::from(format!("/registry/pods/namespace/pod-{number:0>30}")),
-        revision: Revision { main, sub: 0 },
-        create: main,
-        version: 1,
-        lease: 0,
-        weight: i8::from(is_new),
-        // The same length as a pointer into the log.
-        value: Some(Value::Inline(Bytes::from_static(b"segment offset"))),
-    }
+    // The same length as a pointer into the log.
+    let value = Some(Value::Inline(Bytes::from_static(b"segment offset")));
+    Write::first(format!("/registry/pods/namespace/pod-{number:0>30}"), main, i8::from(is_new), value)
 }
 
 /// Writes `numbers`, with a flush and all due merges after every `FLUSH_KEYS` keys. Returns the index bytes

@@ -23,6 +23,11 @@ fn flush_and_purge(world: &mut World) {
     world.settle();
 }
 
+fn compact_and_purge(world: &mut World) {
+    world.compact(world.model.revision);
+    flush_and_purge(world);
+}
+
 /// The newest version of the key with this number.
 fn latest(world: &World, number: u16) -> KeyMeta {
     world.engine.get(Space::Kv, &key(number), world.model.revision).unwrap().unwrap()
@@ -35,11 +40,10 @@ fn overwritten_and_compacted_segments_are_released_and_used_again() {
     for round in 0..30 {
         put_all(&mut world, 2000);
         flush_and_purge(&mut world);
-        world.compact(world.model.revision);
-        flush_and_purge(&mut world);
+        compact_and_purge(&mut world);
         world.check(&KeyRange::all(), world.model.revision, 10);
         if round == 5 {
-            files_max = world.files(".seg");
+            files_max = world.disk.files(".seg").len();
             size_max = world.engine.stats().db_size_bytes;
         }
     }
@@ -51,11 +55,8 @@ fn overwritten_and_compacted_segments_are_released_and_used_again() {
         stats.table_versions <= 120 + 60,
         "versions of both spaces, hardly more than the keys: {stats:?}"
     );
-    assert!(
-        world.files(".seg") <= files_max + 1,
-        "files are used again: {} after {files_max}",
-        world.files(".seg")
-    );
+    let files = world.disk.files(".seg").len();
+    assert!(files <= files_max + 1, "files are used again: {files} after {files_max}");
     assert!(stats.db_size_bytes <= size_max * 2, "{size_max} grew: {stats:?}");
     world.restart(Some(7));
     world.check(&KeyRange::all(), world.model.revision, 10);
@@ -76,8 +77,7 @@ fn the_log_of_an_ended_group_goes_once_no_watch_and_no_image_needs_it() {
     for _ in 0..2 {
         put_all(&mut world, 2000);
     }
-    world.compact(world.model.revision);
-    flush_and_purge(&mut world);
+    compact_and_purge(&mut world);
     let is_readable = |world: &mut World| {
         world.settle();
         !world.engine.log().entries(OTHER, 1, 2, 1).unwrap().is_empty()
@@ -104,8 +104,7 @@ fn segments_with_little_left_in_them_are_emptied() {
             world.batch(&[(0..10).map(|key| (key, Some(1500))).collect()]);
         }
         world.batch(&[vec![(100 + round, Some(1000))]]);
-        world.compact(world.model.revision);
-        flush_and_purge(&mut world);
+        compact_and_purge(&mut world);
         world.check(&KeyRange::all(), world.model.revision, 10);
         sizes.push(world.engine.stats().db_size_bytes);
     }
@@ -189,13 +188,11 @@ fn deleted_keys_leave_nothing() {
     flush_and_purge(&mut world);
     world.batch(&[(0..60).map(|key| (key, None)).collect()]);
     flush_and_purge(&mut world);
-    world.compact(world.model.revision);
-    flush_and_purge(&mut world);
+    compact_and_purge(&mut world);
     let tombstones = world.engine.history(Space::Kv, &KeyRange::all(), 0, i64::MAX).unwrap();
     assert_eq!(tombstones.len(), 60, "tombstones exactly at the compaction revision stay");
     world.batch(&[vec![(61, Some(1))]]);
-    world.compact(world.model.revision);
-    flush_and_purge(&mut world);
+    compact_and_purge(&mut world);
     let stats = world.engine.stats();
     assert!(stats.table_versions <= 2, "the one key, and its lease if it has one: {stats:?}");
     world.check(&KeyRange::all(), world.model.revision, 10);
@@ -209,8 +206,7 @@ fn a_reader_keeps_the_tables_it_reads() {
     let view = world.engine.view();
     let name = crate::table::writer::file_name(view.tables.iter().next().unwrap().record().uid);
     put_all(&mut world, 100);
-    world.compact(world.model.revision);
-    flush_and_purge(&mut world);
+    compact_and_purge(&mut world);
     assert!(world.disk.list().unwrap().contains(&name), "held");
     let revision = view.tables.iter().next().unwrap().footer().applied.revision;
     assert_eq!(view.count(Space::Kv, &KeyRange::all(), revision).unwrap(), 60);
@@ -229,8 +225,7 @@ fn a_value_outlives_its_segment_for_who_holds_a_pin() {
     let meta = latest(&world, 1);
     for _ in 0..4 {
         put_all(&mut world, 3000);
-        world.compact(world.model.revision);
-        flush_and_purge(&mut world);
+        compact_and_purge(&mut world);
     }
     assert!(world.engine.stats().segments_released > 0);
     assert_ne!(world.engine.pin().time(), pin.time(), "who held none in between has to look again");
@@ -253,8 +248,7 @@ fn an_image_is_kept_whatever_is_compacted() {
     let image = world.engine.image().unwrap();
     for _ in 0..4 {
         put_all(&mut world, 3000);
-        world.compact(world.model.revision);
-        flush_and_purge(&mut world);
+        compact_and_purge(&mut world);
     }
     let keys = |deleted| world.engine.keys_of(&image, &KeyRange::all(), deleted, 100).unwrap();
     assert_eq!((image.revision(), keys(false).len(), keys(true).len()), (revision, 59, 1));

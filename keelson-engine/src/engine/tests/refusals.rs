@@ -8,16 +8,6 @@ use crate::engine::{Engine, Work};
 use crate::error::Error;
 use crate::table::KeyRange;
 
-fn filled() -> World {
-    let mut world = World::new();
-    for round in 0..6u16 {
-        world.batch(&[(0..30).map(|key| (key, Some(usize::from(key + round) * 9))).collect()]);
-        world.freeze();
-        world.settle();
-    }
-    world
-}
-
 #[test]
 fn foreign_directories_are_refused_and_left_alone() {
     for (names, want, why) in [
@@ -42,15 +32,13 @@ fn foreign_directories_are_refused_and_left_alone() {
 
 #[test]
 fn a_full_disk_opens_with_an_edit_in_doubt() {
-    let mut world = filled();
+    let mut world = World::filled(6, 9);
     let manifest = |world: &World| {
         let names = world.disk.list().unwrap();
         names.into_iter().find(|name| name.starts_with("MANIFEST")).unwrap()
     };
     let torn = manifest(&world);
-    let mut bytes = world.disk.file_bytes(&torn).unwrap();
-    bytes.extend_from_slice(b"the beginning of an edit");
-    world.disk.put_file(&torn, bytes);
+    world.disk.edit_file(&torn, |bytes| bytes.extend_from_slice(b"the beginning of an edit"));
     world.disk.put_file("00009999.tab", b"half a table".to_vec());
     world.disk.set_free_bytes(Some(0));
     world.restart(None);
@@ -67,7 +55,7 @@ fn a_full_disk_opens_with_an_edit_in_doubt() {
 
 #[test]
 fn other_files_are_left_alone_and_orphans_removed() {
-    let world = filled();
+    let world = World::filled(6, 9);
     let disk = world.disk.clone();
     disk.put_file("lost+found", Vec::new());
     disk.put_file("99999999.tab", b"half a table".to_vec());
@@ -83,7 +71,7 @@ fn other_files_are_left_alone_and_orphans_removed() {
 
 #[test]
 fn rot_in_manifest_or_table_is_named_and_nothing_is_changed() {
-    let world = filled();
+    let world = World::filled(6, 9);
     let names = world.disk.list().unwrap();
     for name in names.iter().filter(|name| !name.ends_with(".seg")) {
         let len = world.disk.file_bytes(name).unwrap().len() as u64;
@@ -113,12 +101,12 @@ fn rot_in_manifest_or_table_is_named_and_nothing_is_changed() {
 
 #[test]
 fn a_full_disk_gives_up_the_table_and_nothing_else() {
-    let mut world = filled();
+    let mut world = World::filled(6, 9);
     world.batch(&[(0..60).map(|key| (key, Some(600))).collect()]);
     world.freeze();
     for free in [0, 10, 300, 3000, 20_000] {
         world.disk.set_free_bytes(Some(free));
-        let before = (world.files(".tab"), world.engine.stats().tables);
+        let before = (world.disk.files(".tab").len(), world.engine.stats().tables);
         let mut full = 0;
         for _ in 0..6 {
             match world.engine.maintain_step(1 << 20) {
@@ -129,7 +117,7 @@ fn a_full_disk_gives_up_the_table_and_nothing_else() {
         }
         assert!(full > 1, "tried again with {free} bytes");
         assert_eq!(world.engine.stats().tables, before.1);
-        assert!(world.files(".tab") <= before.0 + 1, "no half tables pile up");
+        assert!(world.disk.files(".tab").len() <= before.0 + 1, "no half tables pile up");
         world.check(&KeyRange::all(), world.model.revision, 10);
     }
     world.disk.set_free_bytes(None);
@@ -142,7 +130,7 @@ fn a_full_disk_gives_up_the_table_and_nothing_else() {
 #[test]
 fn a_failed_sync_of_table_or_manifest_loses_nothing() {
     for syncs in 0.. {
-        let mut world = filled();
+        let mut world = World::filled(6, 9);
         world.batch(&[(0..60).map(|key| (key, Some(600))).collect()]);
         world.freeze();
         world.disk.fail_sync_after(syncs);

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use super::world::{Wish, World, key};
+use super::world::{World, key};
 use crate::check::Damage;
 use crate::table::{KeyRange, Write};
-use crate::types::{Revision, Space, Value};
+use crate::types::{Space, Value};
 
 /// Runs one scrub round in steps of `budget`. Returns the corruption found and the number of steps.
 fn round(world: &World, budget: u64) -> (Vec<Damage>, u64) {
@@ -21,20 +21,9 @@ fn round(world: &World, budget: u64) -> (Vec<Damage>, u64) {
     }
 }
 
-fn filled() -> World {
-    let mut world = World::new();
-    for at in 0..8u16 {
-        let txn: Vec<Wish> = (0..30).map(|key| (key, Some(usize::from(key + at) * 40))).collect();
-        world.batch(&[txn]);
-        world.freeze();
-        world.settle();
-    }
-    world
-}
-
 #[test]
 fn a_whole_store_is_found_whole_in_steps_of_any_size_while_it_changes() {
-    let mut world = filled();
+    let mut world = World::filled(8, 40);
     let (damages, few) = round(&world, u64::MAX / 2);
     assert_eq!(damages, []);
     let (damages, many) = round(&world, 1000);
@@ -55,10 +44,9 @@ fn a_whole_store_is_found_whole_in_steps_of_any_size_while_it_changes() {
 
 #[test]
 fn damage_in_what_lies_still_is_named_by_file_and_offset() {
-    let mut world = filled();
+    let mut world = World::filled(8, 40);
     let sealed = world.engine.log().sealed();
-    let names: Vec<String> = crate::disk::Disk::list(&world.disk).unwrap();
-    let table = names.iter().find(|name| name.ends_with(".tab")).unwrap();
+    let table = &world.disk.files(".tab")[0];
     world.disk.flip_bit("00000001.seg", 30_000, 3);
     world.disk.flip_bit(table, 100, 1);
     let (damages, _) = round(&world, 10_000);
@@ -74,15 +62,13 @@ fn damage_in_what_lies_still_is_named_by_file_and_offset() {
 
 #[test]
 fn counts_go_through_the_keys_once_sums_are_wrong() {
-    let mut world = filled();
+    let mut world = World::filled(8, 40);
     let revision = world.model.revision + 1;
     let count = |world: &World| world.engine.count(Space::Kv, &KeyRange::all(), revision).unwrap();
     let want = world.engine.count(Space::Kv, &KeyRange::all(), revision - 1).unwrap();
     // Update an existing key with the weight of a new one, which makes the sums wrong.
     let value = Some(Value::Inline(Bytes::new()));
-    let (at, version) = (Revision { main: revision, sub: 0 }, 9);
-    let write =
-        Write { space: Space::Kv, key: key(1), revision: at, create: 1, version, lease: 0, weight: 1, value };
+    let write = Write { create: 1, version: 9, ..Write::first(key(1), revision, 1, value) };
     world.engine.apply(&[write], revision);
     world.freeze();
     world.settle();

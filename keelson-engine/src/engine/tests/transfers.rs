@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::model::{Model, Plain};
 use super::world::{key, options};
-use crate::disk::{Disk, MemoryDisk};
+use crate::disk::MemoryDisk;
 use crate::engine::{Engine, Work};
 use crate::log::{Kind, Record};
 use crate::mvcc::{PageStep, PastVersion};
@@ -435,8 +435,7 @@ fn a_table_with_transfers_has_the_golden_bytes() {
     assert_eq!(engine.get(Space::Kv, b"a", 9).unwrap(), None);
     assert_eq!(engine.get(Space::Kv, b"b", 9).unwrap().unwrap().modified, Revision { main: 4, sub: 2 });
 
-    let name = disk.list().unwrap().into_iter().find(|name| name.ends_with(".tab")).unwrap();
-    let bytes = disk.file_bytes(&name).unwrap();
+    let bytes = disk.file_bytes(&disk.files(".tab")[0]).unwrap();
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/transfers.tab");
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(path, &bytes).unwrap();

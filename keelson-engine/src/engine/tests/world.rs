@@ -59,6 +59,18 @@ pub(crate) fn options() -> Options {
     }
 }
 
+/// A log whose segments and frames are so small that a few hundred writes fill many.
+pub(crate) fn small_log() -> LogOptions {
+    LogOptions {
+        segment_bytes: 32 << 10,
+        tail_bytes: 8 << 10,
+        frame_bytes_max: 6 << 10,
+        prepare_after_bytes: 48 << 10,
+        reserve_bytes: 40 << 10,
+        ..LogOptions::default()
+    }
+}
+
 /// Keys of very different lengths: the long ones fill a block with a dozen of them.
 pub(crate) fn key(number: u16) -> Bytes {
     let mut key = BytesMut::new();
@@ -77,6 +89,17 @@ impl World {
     pub(crate) fn new() -> Self {
         let disk = MemoryDisk::new();
         World::on(disk.clone(), Arc::new(disk), options())
+    }
+
+    /// A store whose 30 keys were put and flushed `rounds` times. A value is `growth` bytes longer than that of
+    /// the previous key or round.
+    pub(crate) fn filled(rounds: u16, growth: usize) -> Self {
+        let mut world = World::new();
+        for round in 0..rounds {
+            world.batch(&[(0..30).map(|key| (key, Some(usize::from(key + round) * growth))).collect()]);
+            world.flush();
+        }
+        world
     }
 
     /// A new store on `disk`, which it reaches through `seam`.
@@ -319,11 +342,6 @@ impl World {
     pub(crate) fn flush(&mut self) {
         assert!(self.freeze());
         self.settle();
-    }
-
-    /// How many files have a name that ends in `suffix`.
-    pub(crate) fn files(&self, suffix: &str) -> usize {
-        self.disk.list().unwrap().iter().filter(|name| name.ends_with(suffix)).count()
     }
 
     /// Lets go of the log up to the last flush.

@@ -2,7 +2,7 @@
 //! what was appended after it.
 
 use super::model::{Model, differs, whole_body};
-use super::{GROUPS, entry, open};
+use super::{GROUPS, entry, fresh, open};
 use crate::disk::{Disk, MemoryDisk};
 use crate::error::Error;
 use crate::log::format::{self, FrameHeader};
@@ -106,8 +106,7 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new() -> Self {
-        let disk = MemoryDisk::new();
-        let log = open(&disk, 1, None).unwrap();
+        let (disk, log) = fresh();
         World {
             disk,
             log,
@@ -241,8 +240,7 @@ impl World {
         self.pins.clear();
         self.coverage.poisoned += u32::from(self.log.poisoned().is_some());
         let uids = self.log.checkpoint().segments().last().unwrap_or(0);
-        let files = self.disk.list().unwrap().iter().filter(|name| name.ends_with(".seg")).count();
-        self.coverage.reused += u32::from(uids as usize > files);
+        self.coverage.reused += u32::from(uids as usize > self.disk.files(".seg").len());
         if power_cut {
             self.coverage.power_cuts += 1;
             self.coverage.at_stake += u32::from(self.disk.unsynced_bytes() > 0);
@@ -368,8 +366,7 @@ fn what_was_found_torn_once_is_never_found_whole_later() {
         (2000, "00000001.seg", "the header of the torn frame is overwritten by a mark"),
         (9000, "00000002.seg", "the beginning of the torn segment is erased"),
     ] {
-        let disk = MemoryDisk::new();
-        let log = open(&disk, 1, None).unwrap();
+        let (disk, log) = fresh();
         log.append([entry(0, 1, 1, vec![1; 9000])]).unwrap();
         log.commit_step().unwrap();
         log.append([entry(0, 1, 2, vec![2; len])]).unwrap();

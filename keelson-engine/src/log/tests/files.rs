@@ -1,6 +1,6 @@
 //! Files: their number, their size, reuse, real ones, and a disk that is slow, full or failing.
 
-use super::{append_and_commit, commit_all, entry, open, options};
+use super::{append_and_commit, commit_all, entry, fresh, open, options};
 use crate::disk::observed::ObservedDisk;
 use crate::disk::{DirDisk, Disk, MemoryDisk};
 use crate::error::{Error, Result};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 
 fn segment_files(disk: &MemoryDisk) -> usize {
-    disk.list().unwrap().iter().filter(|name| name.ends_with(".seg")).count()
+    disk.files(".seg").len()
 }
 
 fn release_all(log: &Log) -> Vec<u32> {
@@ -21,8 +21,7 @@ fn release_all(log: &Log) -> Vec<u32> {
 
 #[test]
 fn files_of_released_segments_are_used_again_once_no_pin_holds_them() {
-    let disk = MemoryDisk::new();
-    let log = open(&disk, 1, None).unwrap();
+    let (disk, log) = fresh();
     append_and_commit(&log, 1, 40, 1000);
     let files = segment_files(&disk);
     assert_eq!(files, 4, "16 KiB hold ten records and a footer");
@@ -104,8 +103,7 @@ fn a_spare_file_that_was_deleted_replaced_or_truncated_never_becomes_a_segment()
 
 #[test]
 fn a_nearly_full_disk_is_not_filled_with_zeros() {
-    let disk = MemoryDisk::new();
-    let log = open(&disk, 1, None).unwrap();
+    let (disk, log) = fresh();
     append_and_commit(&log, 1, 1, 6000);
     disk.set_free_bytes(Some(11 << 10));
     // The next one begins a file: its first page and the frame need 10 KiB, and zeros up to its full length 6 more.
@@ -115,8 +113,7 @@ fn a_nearly_full_disk_is_not_filled_with_zeros() {
 
 #[test]
 fn a_segment_is_not_ended_early_if_the_next_has_no_room() {
-    let disk = MemoryDisk::new();
-    let log = open(&disk, 1, None).unwrap();
+    let (disk, log) = fresh();
     append_and_commit(&log, 1, 1, 100);
     disk.set_free_bytes(Some(0));
     log.end_segment();
@@ -130,8 +127,7 @@ fn a_segment_is_not_ended_early_if_the_next_has_no_room() {
 
 #[test]
 fn a_commit_into_a_file_written_ahead_is_one_write_and_one_sync_without_growth() {
-    let disk = MemoryDisk::new();
-    let log = open(&disk, 1, None).unwrap();
+    let (disk, log) = fresh();
     append_and_commit(&log, 1, 10, 1000);
     while log.prepare_step(4 << 10).unwrap() {}
     assert_eq!(segment_files(&disk), 3, "two files ahead");
@@ -147,8 +143,7 @@ fn a_commit_into_a_file_written_ahead_is_one_write_and_one_sync_without_growth()
 
 #[test]
 fn a_record_longer_than_a_segment_gets_a_file_of_its_own_which_is_not_kept() {
-    let disk = MemoryDisk::new();
-    let log = open(&disk, 1, None).unwrap();
+    let (disk, log) = fresh();
     let body: Vec<u8> = (0..100_000u32).map(|n| n as u8).collect();
     log.append([entry(0, 1, 1, b"small".to_vec()), entry(0, 1, 2, body.clone())]).unwrap();
     log.append([entry(0, 1, 3, b"small".to_vec())]).unwrap();
@@ -208,8 +203,7 @@ fn an_entry_is_given_back_though_it_may_leave_memory_at_once() {
 
 #[test]
 fn a_truncation_outlives_its_segment() {
-    let disk = MemoryDisk::new();
-    let log = open(&disk, 1, None).unwrap();
+    let (disk, log) = fresh();
     let truncate = Record { group: 0, kind: Kind::Truncate, term: 0, index: 5, body: Bytes::new() };
     append_and_commit(&log, 1, 12, 1000);
     let vote = Bytes::from_static(b"for me");
@@ -251,8 +245,7 @@ fn real_files_hold_a_log() {
 
 #[test]
 fn after_a_failed_sync_nothing_is_accepted_and_nothing_reported_durable() {
-    let disk = MemoryDisk::new();
-    let log = open(&disk, 1, None).unwrap();
+    let (disk, log) = fresh();
     append_and_commit(&log, 1, 1, 10);
     let durable = log.durable();
     log.append([entry(0, 1, 2, vec![1; 10])]).unwrap();
@@ -267,8 +260,7 @@ fn after_a_failed_sync_nothing_is_accepted_and_nothing_reported_durable() {
 
 #[test]
 fn a_full_disk_opens() {
-    let disk = MemoryDisk::new();
-    let log = open(&disk, 1, None).unwrap();
+    let (disk, log) = fresh();
     append_and_commit(&log, 1, 3, 1000);
     disk.set_free_bytes(Some(0));
     // More than is left in the file that grew in a step.

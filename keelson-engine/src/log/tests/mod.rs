@@ -38,6 +38,12 @@ fn open(disk: &MemoryDisk, seed: u64, checkpoint: Option<&LogCheckpoint>) -> Res
     Log::open(Arc::new(disk.clone()), options(seed), checkpoint)
 }
 
+/// A new log, and its disk.
+fn fresh() -> (MemoryDisk, Log) {
+    let disk = MemoryDisk::new();
+    (disk.clone(), open(&disk, 1, None).unwrap())
+}
+
 fn commit_all(log: &Log) {
     while log.commit_step().unwrap().is_some() {}
 }

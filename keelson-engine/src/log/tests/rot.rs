@@ -2,7 +2,7 @@
 
 use super::crash::{Step, World, step};
 use super::model::{Model, differs};
-use super::{GROUPS, commit_all, entry, open};
+use super::{GROUPS, commit_all, entry, fresh, open};
 use crate::disk::{Disk, MemoryDisk};
 use crate::error::Error;
 use crate::log::{Log, LogCheckpoint, Record, format};
@@ -103,18 +103,12 @@ proptest! {
         let names = world.disk.list().unwrap();
         prop_assume!(!names.is_empty());
         for ((file, offset), bytes) in damage {
-            let name = &names[file % names.len()];
-            let mut content = world.disk.file_bytes(name).unwrap();
-            for (old, new) in content.iter_mut().skip(offset as usize).zip(bytes) {
-                *old = new;
-            }
-            world.disk.put_file(name, content);
+            world.disk.edit_file(&names[file % names.len()], |content| {
+                content.iter_mut().skip(offset as usize).zip(bytes).for_each(|(old, new)| *old = new);
+            });
         }
         if let Some((file, len)) = cut {
-            let name = &names[file % names.len()];
-            let mut content = world.disk.file_bytes(name).unwrap();
-            content.truncate(len as usize);
-            world.disk.put_file(name, content);
+            world.disk.edit_file(&names[file % names.len()], |content| content.truncate(len as usize));
         }
         if let Ok(log) = reopen(&world) {
             for group in GROUPS {
@@ -138,8 +132,7 @@ fn rot_in_the_last_frame_is_told_from_a_torn_write_by_the_mark() {
         (false, true, "so does the mark that opening leaves"),
         (false, false, "nothing does: it is cut"),
     ] {
-        let disk = MemoryDisk::new();
-        let log = open(&disk, 1, None).unwrap();
+        let (disk, log) = fresh();
         for index in 1..=3 {
             log.append([entry(0, 1, index, vec![1; 100])]).unwrap();
             commit_all(&log);
@@ -179,8 +172,7 @@ fn a_discarded_last_write_is_reported_once() {
         (9000, "00000002.seg", Some(BODY + 50), true, "the first frame of a segment"),
         (9000, "00000002.seg", Some(20), false, "its header"),
     ] {
-        let disk = MemoryDisk::new();
-        let log = open(&disk, 1, None).unwrap();
+        let (disk, log) = fresh();
         for (index, len) in [(1, 9000), (2, len)] {
             log.append([entry(0, 1, index, vec![1; len])]).unwrap();
             log.commit_step().unwrap();

@@ -1,6 +1,6 @@
 //! Detection of a log that lost its tail while it was closed.
 
-use super::{append_and_commit, commit_all, entry, open};
+use super::{append_and_commit, commit_all, entry, fresh, open};
 use crate::disk::{Disk, MemoryDisk};
 use crate::error::Error;
 use crate::log::witness::{Facts, KnownFile, LOG_END, Newest};
@@ -21,24 +21,13 @@ enum Stop {
 fn damage(disk: &MemoryDisk, name: &str, cut_to: Option<u64>) {
     match cut_to {
         None => disk.remove(name).unwrap(),
-        Some(len) => {
-            let mut bytes = disk.file_bytes(name).unwrap();
-            bytes.truncate(len as usize);
-            disk.put_file(name, bytes);
-        }
+        Some(len) => disk.edit_file(name, |bytes| bytes.truncate(len as usize)),
     }
-}
-
-fn zero_from(disk: &MemoryDisk, name: &str, from: usize) {
-    let mut bytes = disk.file_bytes(name).unwrap();
-    bytes[from..].fill(0);
-    disk.put_file(name, bytes);
 }
 
 /// Twelve records, ten of them in the first segment; the second segment is 00000002.seg.
 fn stopped(stop: Stop, checkpoint: bool) -> (MemoryDisk, Option<LogCheckpoint>) {
-    let disk = MemoryDisk::new();
-    let log = open(&disk, 1, None).unwrap();
+    let (disk, log) = fresh();
     append_and_commit(&log, 1, 12, 1000);
     let checkpoint = checkpoint.then(|| log.checkpoint());
     append_and_commit(&log, 13, 2, 1000);
@@ -106,7 +95,7 @@ fn a_zeroed_end_is_damage_once_its_frames_were_noted() {
         (Stop::KilledAtOnce, 6500, false),
     ] {
         let (disk, _) = stopped(stop, false);
-        zero_from(&disk, "00000002.seg", from);
+        disk.edit_file("00000002.seg", |bytes| bytes[from..].fill(0));
         let found = open(&disk, 2, None);
         match found {
             Err(Error::Corrupt { file, .. }) => {
@@ -120,8 +109,7 @@ fn a_zeroed_end_is_damage_once_its_frames_were_noted() {
 
 #[test]
 fn a_file_planned_for_the_next_segment_must_be_there() {
-    let disk = MemoryDisk::new();
-    let log = open(&disk, 1, None).unwrap();
+    let (disk, log) = fresh();
     append_and_commit(&log, 1, 10, 1000);
     while log.prepare_step(4 << 10).unwrap() {}
     drop(log);
@@ -135,19 +123,15 @@ fn a_file_planned_for_the_next_segment_must_be_there() {
 
 #[test]
 fn a_long_file_is_removed_only_when_no_record_names_it() {
-    let disk = MemoryDisk::new();
-    let log = open(&disk, 1, None).unwrap();
+    let (disk, log) = fresh();
     append_and_commit(&log, 1, 1, 1000);
     log.append([entry(0, 1, 2, vec![2; 50_000])]).unwrap();
     commit_all(&log);
     log.note_end().unwrap();
     append_and_commit(&log, 3, 1, 1000);
     log.release(&[1, 2]).unwrap();
-    let checkpoint = {
-        let mut checkpoint = log.checkpoint();
-        checkpoint.remove_segments(&[1, 2]);
-        checkpoint
-    };
+    let mut checkpoint = log.checkpoint();
+    checkpoint.remove_segments(&[1, 2]);
     while log.prepare_step(1 << 20).unwrap() {}
     assert!(!disk.list().unwrap().contains(&"00000002.seg".to_owned()), "too long to be kept");
     for seed in 0..40 {

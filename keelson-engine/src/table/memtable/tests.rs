@@ -5,14 +5,8 @@ use std::collections::BTreeMap;
 fn write(key: u16, main: i64, sub: u32, weight: i8) -> Write {
     let value = (weight >= 0).then(|| Value::Inline(Bytes::from_static(b"v")));
     Write {
-        space: Space::Kv,
-        key: Bytes::copy_from_slice(&key.to_be_bytes()),
         revision: Revision { main, sub },
-        create: main,
-        version: 1,
-        lease: 0,
-        weight,
-        value,
+        ..Write::first(key.to_be_bytes().to_vec(), main, weight, value)
     }
 }
 
