@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 
 use super::link::Keeper;
@@ -22,9 +22,16 @@ fn us(member_id: u64) -> Us {
     Us { known: Arc::new(known), ..Us::trusting(7, member_id, member_id) }
 }
 
-/// No member leaves.
-fn stays(_: u64) -> std::future::Pending<()> {
-    std::future::pending()
+/// Serves `far` as member 2. No member leaves.
+async fn serve_with<A>(far: DuplexStream, answer: impl Fn(u64, u8, Bytes) -> A + Sync) -> io::Result<()>
+where
+    A: Future<Output = Vec<Bytes>> + Send,
+{
+    serve(Box::new(far), &us(2), SILENCE, answer, |_| std::future::pending()).await
+}
+
+async fn echo(_: u64, _: u8, body: Bytes) -> Vec<Bytes> {
+    vec![body]
 }
 
 /// A link from member 1 to member 2, and where the far ends of its connections arrive.
@@ -53,18 +60,23 @@ fn link_on(lane: Lane, control: Option<&Link>) -> (Link, mpsc::UnboundedReceiver
     (link, arrivals)
 }
 
+/// A link whose first connection is served with `answer`.
+fn link_to<A>(answer: impl Fn(u64, u8, Bytes) -> A + Send + Sync + 'static) -> Link
+where
+    A: Future<Output = Vec<Bytes>> + Send + 'static,
+{
+    let (link, mut arrivals) = link();
+    tokio::spawn(async move { serve_with(arrivals.recv().await.expect("it dials"), answer).await });
+    link
+}
+
 #[tokio::test(start_paused = true)]
 async fn answers_find_their_requests_whatever_their_order() {
-    let (link, mut arrivals) = link();
-    tokio::spawn(async move {
-        let far = arrivals.recv().await.expect("it dials");
-        let echo = |from, kind, body: Bytes| async move {
-            assert_eq!((from, kind), (1, 9));
-            // The larger, the later.
-            tokio::time::sleep(Duration::from_millis(body.len() as u64)).await;
-            vec![body]
-        };
-        serve(Box::new(far), &us(2), SILENCE, echo, stays).await
+    let link = link_to(|from, kind, body| async move {
+        assert_eq!((from, kind), (1, 9));
+        // The larger, the later.
+        tokio::time::sleep(Duration::from_millis(body.len() as u64)).await;
+        vec![body]
     });
     let sent: Vec<_> =
         [3_000, 100_000, 1, 0].map(|len| (len, link.send(9, vec![Bytes::from(vec![7; len])]))).into();
@@ -76,20 +88,15 @@ async fn answers_find_their_requests_whatever_their_order() {
 
 #[tokio::test(start_paused = true)]
 async fn requests_begin_in_the_order_in_which_they_were_sent() {
-    let (link, mut arrivals) = link();
     let order = Arc::new(Mutex::new(Vec::new()));
     let begun = Arc::clone(&order);
-    tokio::spawn(async move {
-        let far = arrivals.recv().await.expect("it dials");
-        let note = |_, _, body: Bytes| {
-            let begun = Arc::clone(&begun);
-            async move {
-                begun.lock().push(body.len());
-                tokio::task::yield_now().await;
-                vec![]
-            }
-        };
-        serve(Box::new(far), &us(2), SILENCE, note, stays).await
+    let link = link_to(move |_, _, body| {
+        let begun = Arc::clone(&begun);
+        async move {
+            begun.lock().push(body.len());
+            tokio::task::yield_now().await;
+            vec![]
+        }
     });
     let sent: Vec<_> = (0..3_000).map(|len| link.send(1, vec![Bytes::from(vec![0; len])])).collect();
     for answer in sent {
@@ -112,9 +119,8 @@ async fn what_never_left_is_told_from_what_may_have_arrived() {
             stopped.notify_one();
             std::future::pending()
         };
-        let serving = us(2);
         tokio::select! {
-            _ = serve(Box::new(far), &serving, SILENCE, never, stays) => {}
+            _ = serve_with(far, never) => {}
             // It dies with a request under way.
             () = tokio::time::sleep(Duration::from_secs(10)) => {}
         }
@@ -148,22 +154,14 @@ async fn a_peer_that_falls_silent_is_dialled_anew() {
     let began = tokio::time::Instant::now();
     assert_eq!(waiting.await.expect("told"), Err(CallError::Unanswered));
     assert!(began.elapsed() <= SILENCE * 3 / 2, "after {:?}", began.elapsed());
-    let second = arrivals.recv().await.expect("it dials again");
-    tokio::spawn(async move {
-        let echo = |_, _, body| async move { vec![body] };
-        serve(Box::new(second), &us(2), SILENCE, echo, stays).await
-    });
+    tokio::spawn(serve_with(arrivals.recv().await.expect("it dials again"), echo));
     assert_eq!(link.call(1, vec![Bytes::from_static(b"x")]).await, Ok(Bytes::from_static(b"x")));
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_connection_to_a_member_that_lost_its_power_is_not_used() {
     let (control, mut controls) = link();
-    let serving = |far: DuplexStream| {
-        let echo = |_, _, body| async move { vec![body] };
-        tokio::spawn(async move { serve(Box::new(far), &us(2), SILENCE, echo, stays).await })
-    };
-    let controlling = serving(controls.recv().await.expect("it dials"));
+    let controlling = tokio::spawn(serve_with(controls.recv().await.expect("it dials"), echo));
     assert_eq!(control.call(1, vec![]).await, Ok(Bytes::new()));
     let (requests, mut arrivals) = link_on(Lane::Requests, Some(&control));
     // Nobody closes this one.
@@ -172,7 +170,7 @@ async fn an_idle_connection_to_a_member_that_lost_its_power_is_not_used() {
     assert_eq!(control.call(1, vec![]).await, Ok(Bytes::new()));
     controlling.abort();
     let again = tokio::time::timeout(SILENCE, arrivals.recv()).await.expect("before anybody asks");
-    serving(again.expect("it dials again"));
+    tokio::spawn(serve_with(again.expect("it dials again"), echo));
     assert_eq!(requests.call(1, vec![]).await, Ok(Bytes::new()));
     drop(dead);
 }
@@ -196,24 +194,17 @@ async fn an_idle_connection_that_is_older_than_the_control_connection_is_checked
     welcome(&mut dead).await;
     tokio::time::sleep(SILENCE / 10).await;
     assert!(requests.connected_since().is_some());
-    let far = controls.recv().await.expect("it dials");
-    let echo = |_, _, body| async move { vec![body] };
-    tokio::spawn(async move { serve(Box::new(far), &us(2), SILENCE, echo, stays).await });
+    tokio::spawn(serve_with(controls.recv().await.expect("it dials"), echo));
     tokio::time::timeout(SILENCE * 3, requests.until_lost()).await.expect("before any request");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_flood_is_not_taken_in() {
-    let (link, mut arrivals) = link();
     let taken = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&taken);
-    tokio::spawn(async move {
-        let far = arrivals.recv().await.expect("it dials");
-        let never = |_, _, body: Bytes| {
-            count.fetch_add(body.len(), Ordering::SeqCst);
-            std::future::pending()
-        };
-        serve(Box::new(far), &us(2), SILENCE, never, stays).await
+    let link = link_to(move |_, _, body| {
+        count.fetch_add(body.len(), Ordering::SeqCst);
+        std::future::pending()
     });
     let mebibyte = Bytes::from(vec![7; 1 << 20]);
     // The sender refuses what it cannot get rid of, so it is asked again and again.
@@ -226,15 +217,28 @@ async fn a_flood_is_not_taken_in() {
     assert!((64 << 20..=65 << 20).contains(&taken), "{taken} bytes are under way");
 }
 
-/// Carries bytes one way, 1,000 a millisecond.
-async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
+/// Carries bytes one way. `time` tells how long a read of that many bytes is held back.
+async fn carry(
+    mut from: ReadHalf<DuplexStream>,
+    mut to: WriteHalf<DuplexStream>,
+    time: impl Fn(u64) -> Duration,
+) {
     let mut bytes = vec![0; 10_000];
     while let Ok(read @ 1..) = from.read(&mut bytes).await {
-        tokio::time::sleep(Duration::from_micros(read as u64)).await;
+        tokio::time::sleep(time(read as u64)).await;
         if to.write_all(&bytes[..read]).await.is_err() {
             return;
         }
     }
+}
+
+/// The end of `far` behind a network that [`carry`] slows down in both directions.
+fn slowed(far: DuplexStream, time: impl Fn(u64) -> Duration + Copy + Send + 'static) -> DuplexStream {
+    let (near, served) = tokio::io::duplex(16 * 1024);
+    let (far, near) = (tokio::io::split(far), tokio::io::split(near));
+    tokio::spawn(carry(far.0, near.1, time));
+    tokio::spawn(carry(near.0, far.1, time));
+    served
 }
 
 #[tokio::test(start_paused = true)]
@@ -242,31 +246,14 @@ async fn a_message_that_takes_long_to_carry_arrives() {
     let (link, mut arrivals) = link();
     tokio::spawn(async move {
         while let Some(far) = arrivals.recv().await {
-            let (near, served) = tokio::io::duplex(16 * 1024);
-            let ((far_read, far_write), (near_read, near_write)) =
-                (tokio::io::split(far), tokio::io::split(near));
-            tokio::spawn(carry(far_read, near_write));
-            tokio::spawn(carry(near_read, far_write));
-            tokio::spawn(async move {
-                let len = |_, _, body: Bytes| async move { vec![Bytes::from(body.len().to_string())] };
-                serve(Box::new(served), &us(2), SILENCE, len, stays).await
-            });
+            let len = |_, _, body: Bytes| async move { vec![Bytes::from(body.len().to_string())] };
+            // 1,000 bytes a millisecond.
+            tokio::spawn(serve_with(slowed(far, Duration::from_micros), len));
         }
     });
     for len in [500_000, 3_000_000] {
         let answer = link.call(1, vec![Bytes::from(vec![7; len])]).await;
         assert_eq!(answer, Ok(Bytes::from(len.to_string())), "{len} bytes, and never a break");
-    }
-}
-
-/// Carries bytes one way, each read after `latency`.
-async fn delay(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, latency: Duration) {
-    let mut bytes = vec![0; 10_000];
-    while let Ok(read @ 1..) = from.read(&mut bytes).await {
-        tokio::time::sleep(latency).await;
-        if to.write_all(&bytes[..read]).await.is_err() {
-            return;
-        }
     }
 }
 
@@ -279,12 +266,7 @@ async fn slow_connections_come_up_and_stay() {
             while let Some(far) = arrivals.recv().await {
                 tokio::spawn(async move {
                     tokio::time::sleep(setup).await;
-                    let (near, served) = tokio::io::duplex(16 * 1024);
-                    let (far, near) = (tokio::io::split(far), tokio::io::split(near));
-                    tokio::spawn(delay(far.0, near.1, latency));
-                    tokio::spawn(delay(near.0, far.1, latency));
-                    serve(Box::new(served), &us(2), SILENCE, |_, _, body| async move { vec![body] }, stays)
-                        .await
+                    serve_with(slowed(far, move |_| latency), echo).await
                 });
             }
         });
