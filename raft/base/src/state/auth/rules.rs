@@ -245,71 +245,29 @@ mod tests {
 
     #[test]
     fn who_may_do_what() {
+        const OK: Result<()> = Ok(());
+        const EMPTY: Result<()> = Err(Error::UserEmpty);
+        const INVALID: Result<()> = Err(Error::InvalidToken);
+        const OLD: Result<()> = Err(Error::AuthRevisionOld);
+        const DENIED: Result<()> = Err(Error::PermissionDenied);
+        const UNKNOWN: Result<()> = Err(Error::UserNotFound);
+
         let mut auth = auth();
         let nobody_may = Caller::Nobody;
         assert_eq!(auth.check_root(&nobody_may), Ok(()), "while it is off");
         assert_eq!(auth.check_keys(&nobody_may, Access::Write, b"z", b""), Ok(()), "while it is off");
         auth.apply(&AuthChange::Enable).expect("there is a root");
         for (caller, somebody, root, read_a, write_a, why) in [
-            (Caller::Member, Ok(()), Ok(()), Ok(()), Ok(()), "the member itself"),
-            (
-                Caller::Nobody,
-                Err(Error::UserEmpty),
-                Err(Error::UserEmpty),
-                Err(Error::UserEmpty),
-                Err(Error::UserEmpty),
-                "no credentials",
-            ),
-            (
-                Caller::Impostor,
-                Err(Error::InvalidToken),
-                Err(Error::InvalidToken),
-                Err(Error::InvalidToken),
-                Err(Error::InvalidToken),
-                "bad ones",
-            ),
-            (user(ROOT, 7), Ok(()), Ok(()), Ok(()), Ok(()), "root"),
-            (user(ROOT, 2), Ok(()), Ok(()), Ok(()), Ok(()), "root, before others came"),
-            (
-                user(ROOT, 1),
-                Ok(()),
-                Err(Error::AuthRevisionOld),
-                Err(Error::AuthRevisionOld),
-                Err(Error::AuthRevisionOld),
-                "another root, from before",
-            ),
-            (
-                user("bob", 7),
-                Ok(()),
-                Err(Error::PermissionDenied),
-                Ok(()),
-                Err(Error::PermissionDenied),
-                "a user",
-            ),
-            (
-                user("bob", 4),
-                Ok(()),
-                Err(Error::PermissionDenied),
-                Ok(()),
-                Err(Error::PermissionDenied),
-                "a user whose credentials are older than its role",
-            ),
-            (
-                user("eve", 7),
-                Ok(()),
-                Err(Error::UserNotFound),
-                Err(Error::PermissionDenied),
-                Err(Error::PermissionDenied),
-                "a certificate of somebody else",
-            ),
-            (
-                user("eve", 6),
-                Ok(()),
-                Err(Error::UserNotFound),
-                Err(Error::AuthRevisionOld),
-                Err(Error::AuthRevisionOld),
-                "a user that is gone",
-            ),
+            (Caller::Member, OK, OK, OK, OK, "the member itself"),
+            (Caller::Nobody, EMPTY, EMPTY, EMPTY, EMPTY, "no credentials"),
+            (Caller::Impostor, INVALID, INVALID, INVALID, INVALID, "bad ones"),
+            (user(ROOT, 7), OK, OK, OK, OK, "root"),
+            (user(ROOT, 2), OK, OK, OK, OK, "root, before others came"),
+            (user(ROOT, 1), OK, OLD, OLD, OLD, "another root, from before"),
+            (user("bob", 7), OK, DENIED, OK, DENIED, "a user"),
+            (user("bob", 4), OK, DENIED, OK, DENIED, "a user whose credentials are older than its role"),
+            (user("eve", 7), OK, UNKNOWN, DENIED, DENIED, "a certificate of somebody else"),
+            (user("eve", 6), OK, UNKNOWN, OLD, OLD, "a user that is gone"),
         ] {
             assert_eq!(auth.check_somebody(&caller), somebody, "{why}");
             assert_eq!(auth.check_root(&caller), root, "{why}");

@@ -527,10 +527,25 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(5);
 
+    /// No transaction yet. Group 1 owns all keys.
+    fn idle() -> (Coordinator, Layout, Instant) {
+        let mut layout = Layout::default();
+        layout.ranges.assign(&KeyRange::all(), 1);
+        (Coordinator::default(), layout, Instant::now())
+    }
+
+    /// Compares `guard`, and deletes from `key` to `range_end`.
+    fn guarded_delete(guard: &'static str, key: &'static str, range_end: String) -> Command {
+        let (result, target) = (CompareResult::Equal, CompareTarget::Version(1));
+        let compare = vec![Compare { key: guard.into(), range_end: "".into(), result, target }];
+        let delete = DeleteRange { key: key.into(), range_end: range_end.into(), prev_kv: false };
+        let success = vec![TxnOp::DeleteRange(delete)];
+        Command::Write(Write::Txn(Txn { compare, success, failure: Vec::new() }))
+    }
+
     /// Two transactions on all keys, which group 1 owns.
     fn two_conflicting(reply: Option<Reply>) -> (Coordinator, Layout, Instant) {
-        let (mut across, mut layout, now) = (Coordinator::default(), Layout::default(), Instant::now());
-        layout.ranges.assign(&KeyRange::all(), 1);
+        let (mut across, layout, now) = idle();
         for reply in [reply, None] {
             across.submit(Caller::Member, Command::Mark, vec![KeyRange::all()], reply, now + TIMEOUT);
         }
@@ -555,11 +570,7 @@ mod tests {
     fn guarded(keys: &[[&'static str; 2]]) -> (Coordinator, Layout, Vec<Receiver<Settled>>) {
         let (mut across, layout, now) = (Coordinator::default(), Layout::default(), Instant::now());
         let submit = |&[guard, key]: &[&'static str; 2]| {
-            let (result, target) = (CompareResult::Equal, CompareTarget::Version(1));
-            let compare = vec![Compare { key: guard.into(), range_end: "".into(), result, target }];
-            let delete = DeleteRange { key: key.into(), range_end: format!("{key}0").into(), prev_kv: false };
-            let success = vec![TxnOp::DeleteRange(delete)];
-            let write = Command::Write(Write::Txn(Txn { compare, success, failure: Vec::new() }));
+            let write = guarded_delete(guard, key, format!("{key}0"));
             let (reply, response) = Reply::channel(0);
             across.submit(Caller::Member, write, Vec::new(), Some(reply), now + TIMEOUT);
             response
@@ -594,7 +605,7 @@ mod tests {
 
     #[test]
     fn a_large_revocation_locks_only_its_lease_and_excludes_moves() {
-        let (mut across, (_, layout, now)) = (Coordinator::default(), two_conflicting(None));
+        let (mut across, layout, now) = idle();
         let moving = Command::Range(RangeChange::Move { key: "a".into(), to: 2 });
         for command in [Command::LeaseRevoke(7), moving] {
             across.submit(Caller::Member, command, vec![KeyRange::all()], None, now + TIMEOUT);
@@ -603,30 +614,16 @@ mod tests {
         let requests = across.lock_requests(|_, _| false, now);
         assert!(matches!(&requests[..], [(1, lock, Some(7))] if lock.keys.is_empty()), "{requests:?}");
         let delete = DeleteRange { key: "a".into(), range_end: "".into(), prev_kv: false };
-        across.submit(
-            Caller::Member,
-            Command::Write(Write::DeleteRange(delete)),
-            Vec::new(),
-            None,
-            now + TIMEOUT,
-        );
+        let write = Command::Write(Write::DeleteRange(delete));
+        across.submit(Caller::Member, write, Vec::new(), None, now + TIMEOUT);
         across.start_waiting(&layout, now);
         assert_eq!(across.running(), 2, "a write overtakes the move");
     }
 
     #[test]
     fn kept_locks_serve_the_writes_within_their_claims_until_they_expire() {
-        let write = |guard: &'static str, key: &'static str| {
-            let (result, target) = (CompareResult::Equal, CompareTarget::Version(1));
-            let compare = vec![Compare { key: guard.into(), range_end: "".into(), result, target }];
-            let delete = DeleteRange { key: key.into(), range_end: "".into(), prev_kv: false };
-            Command::Write(Write::Txn(Txn {
-                compare,
-                success: vec![TxnOp::DeleteRange(delete)],
-                failure: Vec::new(),
-            }))
-        };
-        let (mut across, (_, mut layout, now)) = (Coordinator::default(), two_conflicting(None));
+        let write = |guard, key| guarded_delete(guard, key, String::new());
+        let (mut across, mut layout, now) = idle();
         layout.ranges.assign(&KeyRange::single(b"home"), HOME);
         across.submit(Caller::Member, write("g", "a"), Vec::new(), None, now + TIMEOUT);
         across.start_waiting(&layout, now);
@@ -652,7 +649,7 @@ mod tests {
 
     #[test]
     fn an_expiry_outlasts_the_deadline_of_a_request() {
-        let (mut across, (_, layout, now)) = (Coordinator::default(), two_conflicting(None));
+        let (mut across, layout, now) = idle();
         across.submit(Caller::Member, Command::LeaseRevoke(7), vec![KeyRange::all()], None, now + TIMEOUT);
         across.start_waiting(&layout, now);
         assert!(across.decidable(|_, _| false, now + TIMEOUT).is_empty());
