@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use simtest::checkers::{GUARANTEES, OF_AVAILABILITY, OF_ONE_MEMBER, Options};
+use simtest::checkers::{
+    GUARANTEES, MODEST_CLIENT, OF_AVAILABILITY, OF_NOISE, OF_ONE_MEMBER, OF_RECOVERY, Options,
+};
 use simtest::workload::Profile;
 use simtest::world::plan::{Fault, MoveRole, Outage, Timed};
 use simtest::world::{Coverage, Plan, Scenario};
@@ -22,6 +24,14 @@ fn replay(plan: &impl serde::Serialize) -> Value {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     serde_json::to_writer(std::io::BufWriter::new(&file), plan).expect("the plan is written");
     simtest(&["replay", file.path().to_str().expect("a name")])
+}
+
+/// Asserts that each of `names` is above zero in `counts`, which is a report's `coverage` or `judged`.
+#[track_caller]
+fn assert_counted<'a>(counts: &Value, names: impl IntoIterator<Item = &'a str>) {
+    for name in names {
+        assert!(counts[name].as_u64() > Some(0), "no {name}: {counts}");
+    }
 }
 
 /// Shortens `plan` so that its clients stop 2 s after the cluster must have recovered.
@@ -66,14 +76,9 @@ fn short_noisy_world(members: usize, groups: u32, quota_bytes: Option<u64>) -> V
         ..Plan::calm(1, members).with_noise()
     };
     let report = replay(&plan);
-    for guarantee in simtest::checkers::OF_NOISE.into_iter().chain([simtest::checkers::MODEST_CLIENT]) {
-        assert!(report["judged"][guarantee].as_u64() > Some(0), "{guarantee} checked nothing: {report}");
-    }
-    for what in
-        ["power_cuts", "shed", "rate_limited", "heartbeats_in_a_flood", "flood_puts_over_the_heartbeat_bound"]
-    {
-        assert!(report["coverage"][what].as_u64() > Some(0), "no {what}: {report}");
-    }
+    assert_counted(&report["judged"], OF_NOISE.into_iter().chain([MODEST_CLIENT]));
+    assert_counted(&report["coverage"], ["power_cuts", "shed", "rate_limited"]);
+    assert_counted(&report["coverage"], ["heartbeats_in_a_flood", "flood_puts_over_the_heartbeat_bound"]);
     report["coverage"].clone()
 }
 
@@ -91,6 +96,13 @@ fn without_clients(shape: Plan) -> Plan {
     }
 }
 
+/// Runs a world that has next to nothing but the phase `name`. Returns its coverage.
+fn phase_world(shape: Plan, name: &str, phase: Value) -> Value {
+    let mut scenario = json!(without_clients(shape));
+    scenario[name] = phase;
+    replay(&scenario)["coverage"].clone()
+}
+
 /// Runs a world that has next to nothing but its availability phase, with a fixed one-way delay and disk
 /// step. Returns its coverage.
 fn availability_world(members: usize, delay_ms: u64, sync_ms: u64, phase: Value) -> Value {
@@ -105,9 +117,7 @@ fn availability_world_of(shape: Plan, delay_ms: u64, sync_ms: u64, mut phase: Va
     let mut scenario = json!(plan);
     scenario["availability"] = phase;
     let report = replay(&scenario);
-    for guarantee in OF_AVAILABILITY {
-        assert!(report["judged"][guarantee].as_u64() > Some(0), "{guarantee} checked nothing: {report}");
-    }
+    assert_counted(&report["judged"], OF_AVAILABILITY);
     report["coverage"].clone()
 }
 
@@ -118,9 +128,7 @@ fn leases_keep_both_bounds_on_slow_disks_and_through_a_pause() {
     for (members, phase) in
         [(3, json!({ "disks": [slow, slow, slow] })), (1, json!({ "disks": [], "interruption": pause }))]
     {
-        let mut scenario = json!(without_clients(Plan::calm(1, members)));
-        scenario["lease_time"] = phase;
-        assert_eq!(replay(&scenario)["coverage"]["leases_timed"], 1);
+        assert_eq!(phase_world(Plan::calm(1, members), "lease_time", phase)["leases_timed"], 1);
     }
 }
 
@@ -131,9 +139,7 @@ fn a_half_alive_member_costs_the_others_a_bounded_log() {
         ("hung_disk", "retention_with_a_hung_disk", true),
         ("burst", "retention_in_a_burst", false),
     ] {
-        let mut scenario = json!(without_clients(Plan::calm(1, 3)));
-        scenario["retention"] = json!({ "fault": fault, "member": 0 });
-        let coverage = &replay(&scenario)["coverage"];
+        let coverage = phase_world(Plan::calm(1, 3), "retention", json!({ "fault": fault, "member": 0 }));
         assert_eq!(coverage[covers], 1, "{coverage}");
         assert_eq!(coverage["retention_rebuilds"].is_u64(), rebuilds, "{coverage}");
     }
@@ -145,17 +151,9 @@ fn a_copy_ends_although_its_source_or_its_link_fails() {
         (json!("hung_source"), "transfer", "copies_with_a_hung_source"),
         (json!({ "silent_link": 2_500 }), "catch_up", "copies_with_a_silent_link"),
     ] {
-        let mut scenario = json!(without_clients(Plan::calm(1, 3)));
-        scenario["copy"] = json!({ "fault": fault, "step": step, "after_ms": 500 });
-        assert_eq!(replay(&scenario)["coverage"][covers], 1);
+        let phase = json!({ "fault": fault, "step": step, "after_ms": 500 });
+        assert_eq!(phase_world(Plan::calm(1, 3), "copy", phase)[covers], 1);
     }
-}
-
-/// Runs a world that has next to nothing but `rounds`. Returns its coverage.
-fn rounds_world(shape: Plan, rounds: Value) -> Value {
-    let mut scenario = json!(without_clients(shape));
-    scenario["rounds"] = rounds;
-    replay(&scenario)["coverage"].clone()
 }
 
 #[test]
@@ -182,7 +180,7 @@ fn the_others_serve_while_a_fault_that_was_aimed_at_an_event_lasts() {
         let first = json!({ "event": event, "strike": strike, "after_ms": 1, "ms": 100 });
         json!({ "cause": cause, "pair": { "first": first }, "is_lasting": true })
     });
-    let coverage = rounds_world(Plan { groups: 3, ..Plan::calm(1, 3) }, rounds.collect());
+    let coverage = phase_world(Plan { groups: 3, ..Plan::calm(1, 3) }, "rounds", rounds.collect());
     for (event, .., counter) in cases {
         assert_eq!(coverage[counter], 1, "{event}: {coverage}");
     }
@@ -192,7 +190,8 @@ fn the_others_serve_while_a_fault_that_was_aimed_at_an_event_lasts() {
 fn a_member_returns_after_a_long_stall_and_a_second_fault() {
     let first = json!({ "event": "compaction", "strike": "stalled_disk", "ms": 60_000 });
     let second = json!({ "strike": { "power_loss": 2 }, "after_ms": 5, "victim": 1, "ms": 500 });
-    let coverage = rounds_world(Plan::calm(1, 3), json!([{ "pair": { "first": first, "second": second } }]));
+    let rounds = json!([{ "pair": { "first": first, "second": second } }]);
+    let coverage = phase_world(Plan::calm(1, 3), "rounds", rounds);
     assert_eq!((&coverage["second_faults"], &coverage["power_cuts"]), (&json!(1), &json!(1)), "{coverage}");
 }
 
@@ -203,7 +202,8 @@ fn a_member_stays_cut_off_when_the_partition_of_another_ends() {
     let second = json!({ "event": "first_commit", "strike": cut, "after_ms": 25, "ms": 400 });
     let round =
         json!({ "cause": "kill_all", "pair": { "first": first, "second": second }, "is_lasting": true });
-    assert_eq!(rounds_world(Plan { groups: 3, ..Plan::calm(1, 3) }, json!([round]))["second_faults"], 1);
+    let coverage = phase_world(Plan { groups: 3, ..Plan::calm(1, 3) }, "rounds", json!([round]));
+    assert_eq!(coverage["second_faults"], 1);
 }
 
 #[test]
@@ -229,9 +229,9 @@ fn a_member_that_is_replaced_before_its_upgrade_joins_the_newer_cluster() {
 
 #[test]
 fn a_lease_expires_across_sets_whose_locks_outlast_a_request() {
-    let mut scenario = json!(without_clients(Plan { groups: 3, ..Plan::calm(1, 6).with_sets(2) }));
-    scenario["lease_time"] = json!({ "disks": vec![json!({ "min_ms": 1_500, "max_ms": 1_500 }); 6] });
-    assert_eq!(replay(&scenario)["coverage"]["leases_timed"], 1);
+    let phase = json!({ "disks": vec![json!({ "min_ms": 1_500, "max_ms": 1_500 }); 6] });
+    let coverage = phase_world(Plan { groups: 3, ..Plan::calm(1, 6).with_sets(2) }, "lease_time", phase);
+    assert_eq!(coverage["leases_timed"], 1);
 }
 
 #[test]
@@ -332,9 +332,8 @@ fn a_seed_is_one_world_and_a_member_restarts_with_its_dictionaries() {
     assert_eq!(first, again, "the same from two processes");
     assert!(first["revisions"].as_u64() > Some(500), "clients did something: {first}");
     assert!(first["watch_events"].as_u64() > Some(500), "and watched: {first}");
-    for what in ["compressed_bytes", "dictionaries_added", "starts_with_dictionaries"] {
-        assert!(first["coverage"][what].as_u64() > Some(0), "no {what}: {}", first["coverage"]);
-    }
+    let coverage = &first["coverage"];
+    assert_counted(coverage, ["compressed_bytes", "dictionaries_added", "starts_with_dictionaries"]);
 }
 
 #[test]
@@ -434,9 +433,7 @@ fn a_rebuild_keeps_the_last_copy_of_a_value_through_a_power_cut() {
         ],
         "crashes": [{ "member": 0, "trigger": "copy", "after": 10, "loses_power": true, "down_ms": 100 }],
     }));
-    for what in ["corrupt_value", "power_cuts", "rebuilds_checked"] {
-        assert!(coverage[what].as_u64() > Some(0), "no {what}: {coverage}");
-    }
+    assert_counted(&coverage, ["corrupt_value", "power_cuts", "rebuilds_checked"]);
 }
 
 #[test]
@@ -448,10 +445,8 @@ fn a_member_sets_aside_an_applied_entry_that_the_majority_has_lost() {
 
 #[test]
 fn members_repair_drawn_corruption() {
-    let summary = simtest(&["seeds", "7..8", "--members", "3", "--repair"]);
-    for what in ["rounds_files", "rounds_scattered", "rounds_no_room", "rebuilds_checked"] {
-        assert!(summary["coverage"][what].as_u64() > Some(0), "no {what}: {summary}");
-    }
+    let coverage = &simtest(&["seeds", "7..8", "--members", "3", "--repair"])["coverage"];
+    assert_counted(coverage, ["rounds_files", "rounds_scattered", "rounds_no_room", "rebuilds_checked"]);
 }
 
 #[test]
@@ -481,9 +476,7 @@ fn short_world_with_sets(seed: u64, fault: Fault, mut phase: Value, covers: [&st
     phase["disk"] = json!({ "min_ms": 1, "max_ms": 2 });
     scenario["availability"] = phase;
     let report = replay(&scenario);
-    for what in ["slices_moved", "indexes_checked"].into_iter().chain(covers) {
-        assert!(report["coverage"][what].as_u64() > Some(0), "no {what}: {report}");
-    }
+    assert_counted(&report["coverage"], ["slices_moved", "indexes_checked"].into_iter().chain(covers));
 }
 
 #[test]
@@ -515,9 +508,7 @@ fn a_set_without_a_quorum_stops_only_its_own_keys() {
 #[test]
 fn a_minority_that_restarts_alone_takes_nothing_back() {
     let summary = replay(&shortened(Plan::new(12, 3)));
-    for guarantee in simtest::checkers::OF_RECOVERY {
-        assert!(summary["judged"][guarantee].as_u64() > Some(0), "{guarantee} checked nothing: {summary}");
-    }
+    assert_counted(&summary["judged"], OF_RECOVERY);
     for (what, least) in [("blackouts", 2), ("rejected_unconfirmed", 1)] {
         assert!(summary["coverage"][what].as_u64() >= Some(least), "too few {what}: {summary}");
     }
@@ -531,18 +522,10 @@ fn heartbeats_pass_a_noisy_client_that_fills_one_member() {
 
 #[test]
 fn heartbeats_pass_a_noisy_client_on_three_members() {
-    let coverage = short_noisy_world(3, 1, None);
-    assert!(
-        coverage["rejected_by_prefix_quota"].as_u64() > Some(0),
-        "the quota was never reached: {coverage}"
-    );
+    assert_counted(&short_noisy_world(3, 1, None), ["rejected_by_prefix_quota"]);
 }
 
 #[test]
 fn heartbeats_pass_a_noisy_client_on_three_groups() {
-    let coverage = short_noisy_world(3, 3, None);
-    assert!(
-        coverage["rejected_by_prefix_quota"].as_u64() > Some(0),
-        "the quota was never reached: {coverage}"
-    );
+    assert_counted(&short_noisy_world(3, 3, None), ["rejected_by_prefix_quota"]);
 }

@@ -139,20 +139,16 @@ fn wrong(
 mod tests {
     use bytes::Bytes;
 
-    use crate::checkers::testing::{answer_of, found};
+    use crate::checkers::testing::{answer_of, found, range_of};
     use crate::history::Outcome;
     use crate::model::refuse;
     use crate::op::Answer;
 
     #[test]
     fn answers_that_are_not_the_models() {
-        found("answers", "another value", |history| match answer_of(history, 3) {
-            Answer::Range(answer) => answer.kvs[0].version = 2,
-            other => panic!("{other:?} is no range's"),
-        });
-        found("answers", "a stale read at a revision of its own", |history| match answer_of(history, 9) {
-            Answer::Range(answer) => answer.kvs[0].mod_revision = 2,
-            other => panic!("{other:?} is no range's"),
+        found("answers", "another value", |history| range_of(history, 3).kvs[0].version = 2);
+        found("answers", "a stale read at a revision of its own", |history| {
+            range_of(history, 9).kvs[0].mod_revision = 2
         });
         found("answers", "a key that is not on the lease", |history| match answer_of(history, 11) {
             Answer::TimeToLive { keys, .. } => keys.push(Bytes::from_static(b"c")),

@@ -67,14 +67,11 @@ fn disagreement(range: &Range, answer: &RangeAnswer) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use crate::checkers::testing::{answer_of, found};
-    use crate::op::{Answer, RangeAnswer};
+    use crate::checkers::testing::{found, range_of};
+    use crate::op::RangeAnswer;
 
     fn corrupted(why: &str, corrupt: fn(&mut RangeAnswer)) {
-        found("counts", why, |history| match answer_of(history, 3) {
-            Answer::Range(answer) => corrupt(answer),
-            other => panic!("{other:?} is no range's"),
-        });
+        found("counts", why, |history| corrupt(range_of(history, 3)));
     }
 
     #[test]

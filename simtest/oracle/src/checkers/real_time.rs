@@ -47,8 +47,7 @@ fn violation(case: &Case<'_>, message: String, operation: &Operation, revision: 
 
 #[cfg(test)]
 mod tests {
-    use crate::checkers::testing::{answer_of, found};
-    use crate::op::Answer;
+    use crate::checkers::testing::{found, range_of};
 
     #[test]
     fn operations_out_of_their_time() {
@@ -62,10 +61,7 @@ mod tests {
             history.operations.swap(1, 2);
         });
         found("real_time", "what a lost write did was known before it was asked for", |history| {
-            match answer_of(history, 9) {
-                Answer::Range(answer) => answer.revision = 6,
-                other => panic!("{other:?} is no range's"),
-            }
+            range_of(history, 9).revision = 6;
         });
         found("real_time", "a read of the past", |history| {
             // Move the read to the end of the history, but keep its old response.

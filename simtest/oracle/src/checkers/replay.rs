@@ -271,10 +271,16 @@ fn with_previous(model: &Model, events: &[Event]) -> Vec<Event> {
 mod tests {
     use bytes::Bytes;
 
-    use crate::checkers::testing::{answer_of, at, found, held};
-    use crate::history::{Operation, Outcome};
+    use crate::checkers::testing::{answer_of, at, found, held, put_of};
+    use crate::history::{History, Operation, Outcome};
     use crate::model::refuse;
     use crate::op::{Answer, Delete, Refusal, Request};
+
+    /// Adds an operation that lasts from `step` to the next.
+    fn add(history: &mut History, client: u32, step: u64, request: Request, outcome: Outcome) {
+        let (invoked, completed) = (at(step), at(step + 1));
+        history.operations.push(Operation { client, invoked, completed, request, outcome });
+    }
 
     #[test]
     fn revisions_that_nobody_explains() {
@@ -292,33 +298,19 @@ mod tests {
         found("order", "nobody asked for revision 6", |history| {
             history.operations.remove(10);
         });
-        found("order", "a lease's end leaves one of its keys", |history| {
-            match &mut history.operations[1].request {
-                crate::op::Request::Put(put) => put.lease = 7,
-                other => panic!("{other:?} is no put"),
-            }
-        });
+        found("order", "a lease's end leaves one of its keys", |history| put_of(history, 1).lease = 7);
     }
 
     #[test]
     fn a_late_revoke_yields_its_revision_only_to_an_earlier_write() {
         let after = |lost: Request| {
-            |history: &mut crate::history::History| {
+            |history: &mut History| {
                 let events = history.witness[0].messages.iter().flat_map(|(_, message)| &message.events);
                 let revision = events.map(|event| event.kv.mod_revision).max().expect("lease 7 ends");
                 let unknown = Outcome::Unknown(Refusal { code: 4, text: "no response".to_owned() });
                 let revoked = Outcome::Answered(Answer::Revoke { revision });
-                for (step, request, outcome) in
-                    [(12, lost, unknown), (40, Request::Revoke { id: 7 }, revoked)]
-                {
-                    history.operations.push(Operation {
-                        client: 1,
-                        invoked: at(step),
-                        completed: at(step + 1),
-                        request,
-                        outcome,
-                    });
-                }
+                add(history, 1, 12, lost, unknown);
+                add(history, 1, 40, Request::Revoke { id: 7 }, revoked);
             }
         };
         let delete = Delete { key: Bytes::from_static(b"b"), ..Delete::default() };
@@ -350,13 +342,7 @@ mod tests {
             |history| {
                 let delete = Delete { key: Bytes::from_static(b"b"), ..Delete::default() };
                 let lost = Refusal { code: 4, text: "no answer".to_owned() };
-                history.operations.push(Operation {
-                    client: 0,
-                    invoked: at(25),
-                    completed: at(26),
-                    request: Request::Delete(delete),
-                    outcome: Outcome::Unknown(lost),
-                });
+                add(history, 0, 25, Request::Delete(delete), Outcome::Unknown(lost));
                 let witness = &mut history.witness[0];
                 let told = witness.messages.len() - 2;
                 for (stamp, _) in &mut witness.messages[told..] {

@@ -77,7 +77,7 @@ pub(crate) fn never_back(case: &Case<'_>) -> Vec<Violation> {
 
 #[cfg(test)]
 mod tests {
-    use crate::checkers::testing::{answer_of, found};
+    use crate::checkers::testing::{answer_of, found, range_of};
     use crate::op::Answer;
 
     #[test]
@@ -93,10 +93,7 @@ mod tests {
             }
         });
         found("revisions_never_back", "a read of revision 2 after a write at 3", |history| {
-            match answer_of(history, 3) {
-                Answer::Range(answer) => answer.revision = 2,
-                other => panic!("{other:?} is no range's"),
-            }
+            range_of(history, 3).revision = 2;
         });
     }
 }

@@ -52,19 +52,17 @@ fn writes(request: &Request) -> bool {
 mod tests {
     use bytes::Bytes;
 
-    use crate::checkers::testing::found;
+    use crate::checkers::testing::{found, put_of};
     use crate::history::Outcome;
     use crate::model::refuse;
-    use crate::op::Request;
 
     #[test]
     fn sizes_that_are_judged_wrongly() {
         found("size", "a small put is refused", |history| {
             history.operations[2].outcome = Outcome::Refused(refuse::too_large());
         });
-        found("size", "a large one is taken", |history| match &mut history.operations[2].request {
-            Request::Put(put) => put.value = Bytes::from(vec![b'v'; 1000]),
-            other => panic!("{other:?} is no put"),
+        found("size", "a large one is taken", |history| {
+            put_of(history, 2).value = Bytes::from(vec![b'v'; 1000])
         });
     }
 }

@@ -91,6 +91,35 @@ pub(crate) fn answer_of(history: &mut History, at: usize) -> &mut Answer {
     }
 }
 
+/// The response to the range request at index `at`.
+pub(crate) fn range_of(history: &mut History, at: usize) -> &mut RangeAnswer {
+    let Answer::Range(answer) = answer_of(history, at) else { panic!("operation {at} is no range") };
+    answer
+}
+
+/// The put at index `at`.
+pub(crate) fn put_of(history: &mut History, at: usize) -> &mut Put {
+    let Request::Put(put) = &mut history.operations[at].request else { panic!("operation {at} is no put") };
+    put
+}
+
+/// The response to the request that lists the leases, which is operation 12.
+pub(crate) fn listed_leases(history: &mut History) -> &mut Vec<i64> {
+    let Answer::Leases { ids, .. } = answer_of(history, 12) else {
+        panic!("operation 12 is no list of leases")
+    };
+    ids
+}
+
+/// Makes the witness see the lease's expiry, which is revision 7, at this second.
+pub(crate) fn expire_at(history: &mut History, second: u64) {
+    for (stamp, message) in history.witness.iter_mut().flat_map(|stream| &mut stream.messages) {
+        if message.revision == 7 {
+            stamp.time = Duration::from_secs(second);
+        }
+    }
+}
+
 /// The create request of a stream's first watch.
 pub(crate) fn watch_create(history: &mut History, stream: usize) -> &mut WatchCreate {
     match &mut history.streams[stream].requests[0].1 {

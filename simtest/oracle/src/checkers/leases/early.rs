@@ -20,19 +20,13 @@ pub(crate) fn early(case: &Case<'_>, replayed: &Replayed, sightings: &[Sighting]
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use crate::checkers::testing::found;
+    use crate::checkers::testing::{expire_at, found};
 
     #[test]
     fn leases_that_end_early() {
         found("lease_early", "its keys go after 9 of 10 seconds", |history| {
             history.operations.remove(5);
-            for (stamp, message) in history.witness.iter_mut().flat_map(|stream| &mut stream.messages) {
-                if message.revision == 7 {
-                    stamp.time = Duration::from_secs(9);
-                }
-            }
+            expire_at(history, 9);
         });
     }
 }

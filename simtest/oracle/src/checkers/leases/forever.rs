@@ -40,16 +40,12 @@ fn limit(case: &Case<'_>, life: &Life) -> Duration {
 mod tests {
     use std::time::Duration;
 
-    use crate::checkers::testing::{answer_of, found};
-    use crate::op::Answer;
+    use crate::checkers::testing::{found, listed_leases};
 
     #[test]
     fn leases_that_do_not_end() {
         found("lease_forever", "a lease of 10 s, renewed at 6 s, is listed at 40 s", |history| {
-            match answer_of(history, 12) {
-                Answer::Leases { ids, .. } => ids.push(7),
-                other => panic!("{other:?} is no list of leases"),
-            }
+            listed_leases(history).push(7);
             history.operations[12].invoked.time = Duration::from_secs(40);
         });
         found("lease_forever", "its key is there at 40 s", |history| {

@@ -19,22 +19,14 @@ pub(crate) fn kept(case: &Case<'_>, replayed: &Replayed, sightings: &[Sighting])
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use crate::checkers::testing::found;
+    use crate::checkers::testing::{expire_at, found};
 
     #[test]
     fn leases_that_end_in_spite_of_a_renewal() {
         found(
             "lease_kept",
             "its keys go at 12 s; it was granted at 1 s and renewed at 6 s for 10 s",
-            |history| {
-                for (stamp, message) in history.witness.iter_mut().flat_map(|stream| &mut stream.messages) {
-                    if message.revision == 7 {
-                        stamp.time = Duration::from_secs(12);
-                    }
-                }
-            },
+            |history| expire_at(history, 12),
         );
     }
 }

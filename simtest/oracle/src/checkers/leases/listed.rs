@@ -37,21 +37,11 @@ pub(crate) fn listed(case: &Case<'_>) -> Vec<Violation> {
 mod tests {
     use std::time::Duration;
 
-    use crate::checkers::testing::{answer_of, found};
-    use crate::op::Answer;
-
-    fn ids(answer: &mut Answer) -> &mut Vec<i64> {
-        match answer {
-            Answer::Leases { ids, .. } => ids,
-            other => panic!("{other:?} is no list of leases"),
-        }
-    }
+    use crate::checkers::testing::{found, listed_leases};
 
     #[test]
     fn lists_that_are_wrong() {
-        found("lease_listed", "a lease that nobody asked for", |history| {
-            ids(answer_of(history, 12)).push(99)
-        });
+        found("lease_listed", "a lease that nobody asked for", |history| listed_leases(history).push(99));
         found("lease_listed", "a lease that is there is not listed", |history| {
             history.operations[12].invoked.time = Duration::from_secs(7);
             history.operations[12].completed.time = Duration::from_secs(7);
