@@ -41,8 +41,7 @@ pub struct RangeStats {
 /// The actions that the reconciler would take now, and its reasons for skipping others.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RangePlan {
-    /// Why none of the actions is carried out: the policy is paused, the cluster has one group, or its
-    /// version is below 3.
+    /// Why none of the actions is carried out: the policy is paused, or the cluster has one group.
     pub inactive: Option<String>,
     /// The actions, in execution order.
     pub actions: Vec<PlannedAction>,

@@ -146,7 +146,7 @@ impl Compare {
     const SINCE_MAX: i64 = 1 << 62;
 
     /// The condition that no key of the range was put or deleted after `revision`. It is false if `revision` is negative or in the
-    /// future, or the cluster version is below 7. The transaction may fail with [`crate::types::Error::Compacted`] if `revision` is compacted.
+    /// future. The transaction may fail with [`crate::types::Error::Compacted`] if `revision` is compacted.
     ///
     /// A `revision` of `i64::MAX - 1` or more probes for support: it is true, and false on etcd.
     ///
