@@ -34,8 +34,9 @@ pub(super) async fn eventually<T, E: Display>(
     what: &str,
     mut attempt: impl AsyncFnMut() -> Result<T, E>,
 ) -> T {
+    // Unboxed, a backup's future is copied in each frame above it, and overflows the stack of a debug build.
     let attempt = async || {
-        let result = tokio::time::timeout(DEADLINE, attempt()).await.expect(what);
+        let result = tokio::time::timeout(DEADLINE, Box::pin(attempt())).await.expect(what);
         result.map_err(|error| format!("{what}: {error}"))
     };
     within(DEADLINE, attempt).await

@@ -174,7 +174,9 @@ impl Life {
         told: &mut dyn FnMut(Progress),
     ) -> Result<Backup, BackupError> {
         let (client, mut catalogue) = (self.cluster.connect(n).await?, Catalogue::open(&self.location())?);
-        Ok(save_cluster(&client, &ClientOptions::default(), &mut catalogue, how, told).await?.backup)
+        Ok(Box::pin(save_cluster(&client, &ClientOptions::default(), &mut catalogue, how, told))
+            .await?
+            .backup)
     }
 
     /// Backs up member `n`, and retries only while that is unavailable.
