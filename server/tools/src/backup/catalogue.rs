@@ -23,11 +23,10 @@ use engine::disk::{DirDisk, PermissionWarning};
 use sorted::{DynSort as _, VecMap, VecSet};
 
 use super::entry::{Backup, Stored};
-use super::keys::Identities;
 use super::names::{
     ENDING, PART, content_id, is_data_directory, is_entry, is_ours, is_own, is_removable, parse_receipt,
 };
-use super::storage::{Storage, Upload, corrupt};
+use super::storage::{Decrypt, Storage, Upload, corrupt};
 use super::{BackupError, Result};
 pub(crate) use histories::Standing;
 pub(super) use lineage::Relative;
@@ -44,7 +43,7 @@ pub struct Catalogue {
     /// The paths that [`Catalogue::open`] could not restrict to their owner.
     pub(crate) permission_warnings: Vec<PermissionWarning>,
     /// The private keys for reading encrypted backups.
-    pub(super) identities: Option<Identities>,
+    pub(super) identities: Option<Box<dyn Decrypt>>,
     /// The start time of the backup that the operator selected to restore from, if any, in Unix milliseconds.
     pub(super) chosen_ms: Option<u64>,
 }

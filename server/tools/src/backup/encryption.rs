@@ -18,13 +18,13 @@ use super::Result;
 use super::catalogue::{Catalogue, Part};
 use super::entry::{Stored, hash};
 use super::keys::{Identities, Recipients};
-use super::storage::corrupt;
+use super::storage::{Decrypt, corrupt};
 
 impl Catalogue {
     /// Makes the catalogue read encrypted backups with these keys, and reject plain ones.
     #[must_use]
     pub fn with_identities(mut self, identities: Identities) -> Catalogue {
-        self.identities = Some(identities);
+        self.identities = Some(Box::new(identities));
         self
     }
 }
@@ -90,9 +90,8 @@ impl<'a> Output<'a> {
     }
 }
 
-impl Identities {
-    /// Authenticates all of a file, and opens its plaintext; `None` if it is encrypted to other keys.
-    pub(super) fn decrypt(&self, file: Arc<dyn File>) -> io::Result<Option<Arc<dyn File>>> {
+impl Decrypt for Identities {
+    fn decrypt(&self, file: Arc<dyn File>) -> io::Result<Option<Arc<dyn File>>> {
         let input = BufReader::new(Cursor { len: file.len()?, file, at: 0 });
         let keys = self.keys.iter().map(|key| &**key as _);
         let mut stream = match age::Decryptor::new_buffered(input).and_then(|header| header.decrypt(keys)) {

@@ -47,6 +47,12 @@ pub(super) fn corrupt(reason: impl Into<String>) -> io::Error {
 /// Open files, by their names in a backup.
 pub(super) type Files = Vec<(String, Arc<dyn File>)>;
 
+/// Reads encrypted files. As a trait, it lets the catalogue's fuzz target build without the encryption.
+pub(super) trait Decrypt: Send + Sync + std::fmt::Debug {
+    /// Authenticates all of a file, and opens its plaintext; `None` if it is encrypted to other keys.
+    fn decrypt(&self, file: Arc<dyn File>) -> io::Result<Option<Arc<dyn File>>>;
+}
+
 /// A flat set of files.
 pub(super) trait Storage: Send + Sync + std::fmt::Debug {
     /// Whether it is a directory of this host.
