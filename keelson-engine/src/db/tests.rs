@@ -82,7 +82,7 @@ fn settle(db: &Db) {
     while !matches!(db.upkeep_step(1 << 20).unwrap(), crate::engine::Work::Idle) {}
 }
 
-/// Moves the memtable into a table, and does the upkeep that follows.
+/// Moves the memtable into a table, and does the maintenance that follows.
 fn flush(db: &Db) {
     db.sequencer().engine.request_flush();
     settle(db);

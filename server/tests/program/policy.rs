@@ -5,6 +5,7 @@
 use std::io::Write as _;
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use server_base::protocol::pb::etcdserverpb as pb;
@@ -17,7 +18,7 @@ use crate::common::kv::try_put;
 use crate::common::program::keelson;
 use crate::common::scrape::Scrape;
 use crate::common::single::Single;
-use crate::common::{Connection, eventually, page, soon};
+use crate::common::{Connection, page, soon, within};
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 const TOO_MANY: &str = "etcdserver: too many requests";
@@ -75,6 +76,10 @@ fn run(command: &mut Command, stdin: &[u8]) -> Outcome {
 #[track_caller]
 fn assert_fails(outcome: &Outcome, want: &str) {
     assert!(outcome.code == Some(1) && outcome.stderr.contains(want), "{want}: {outcome:?}");
+}
+
+async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
+    within(Duration::from_secs(30), async || attempt().await.ok_or(what)).await
 }
 
 #[tokio::test]
