@@ -9,6 +9,7 @@ use super::positive;
 use crate::client::Failure;
 use crate::compare::cases::{self, Group};
 use crate::compare::conditions::{Conditions, certificates};
+use crate::compare::resume::Backlog;
 use crate::compare::runner::{self, Options, Program};
 use crate::compare::samples::Comparison;
 use crate::compare::{cold, plot, table};
@@ -28,7 +29,7 @@ const BY_SIZE: &[(&str, &str)] = &[
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
     /// Cases to run; `put*` matches by prefix
-    /// [default: all except those that start with `distance-`, `long-`, `storm` or `summary-`].
+    /// [default: all except those that start with `distance-`, `long-`, `resume-`, `storm` or `summary-`].
     pub(crate) cases: Vec<String>,
     /// List all cases and exit.
     #[arg(long)]
@@ -62,6 +63,8 @@ pub(crate) struct CompareArgs {
     /// values, keep their own.
     #[arg(long, value_enum, default_value_t = Content::Random)]
     pub(crate) values: Content,
+    #[command(flatten)]
+    pub(crate) backlog: Backlog,
     /// Directory for both servers' data. Its disk determines the results.
     #[arg(long, default_value = "target/compare")]
     pub(crate) directory: PathBuf,
@@ -97,7 +100,7 @@ pub(crate) struct CompareArgs {
     /// The volume is a loop device with direct I/O. A cgroup limits its reads and its writes separately. Both
     /// are removed afterwards.
     #[arg(long, conflicts_with_all = ["cases", "members", "keys", "values", "seconds", "resume", "render", "name", "out"])]
-    #[arg(conflicts_with_all = ["tls", "all_members", "peer_round_trip_ms", "sync_delay_ms"])]
+    #[arg(conflicts_with_all = ["tls", "all_members", "peer_round_trip_ms", "sync_delay_ms", "clients", "changes"])]
     pub(crate) cold: bool,
 }
 
@@ -135,12 +138,14 @@ pub(super) async fn compare(args: &CompareArgs) -> Result<bool, Failure> {
     let kept = || files::read_json::<Comparison>(&args.out.join(format!("{}.json", args.name)));
     if args.render {
         let comparison = kept()?;
-        let groups = cases::picked(&args.cases, comparison.seconds, &comparison.sizes, comparison.values)
+        let Comparison { seconds, values, backlog, .. } = comparison;
+        let groups = cases::picked(&args.cases, seconds, &comparison.sizes, values, backlog)
             .map_err(Failure::Usage)?;
         println!("{}", write(&args.out, &args.name, &comparison, &groups)?);
         return Ok(true);
     }
-    let groups = cases::picked(&args.cases, args.seconds, &args.keys, args.values).map_err(Failure::Usage)?;
+    let groups = cases::picked(&args.cases, args.seconds, &args.keys, args.values, args.backlog)
+        .map_err(Failure::Usage)?;
     let has_distance =
         args.conditions.peer_round_trip_ms > 0 || groups.iter().any(|group| group.store.distance.is_some());
     if has_distance && args.members == 1 {
@@ -172,7 +177,7 @@ pub(super) async fn compare(args: &CompareArgs) -> Result<bool, Failure> {
         return Ok(true);
     }
     let begun = if args.resume { Some(kept()?) } else { None };
-    let comparison = runner::run(&options, &groups, args.values, begun, keep).await?;
+    let comparison = runner::run(&options, &groups, args.values, args.backlog, begun, keep).await?;
     println!("{}", write(&args.out, &args.name, &comparison, &groups)?);
     Ok(comparison.failures().next().is_none())
 }

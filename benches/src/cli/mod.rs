@@ -114,6 +114,13 @@ pub(crate) enum Command {
     /// them at every member. Another sends 250 linearizable gets per second. Latency counts from the
     /// scheduled start. In `distance-groups`, 70 % of the writes are outside the home group.
     ///
+    /// Resume cases: `--changes` puts of the first 1 KiB of a pod go to 1,000 busy keys. A follower, or the
+    /// only member, is killed and restarted. Once it is idle, `--clients` clients connect to it at once, and
+    /// watch from before those puts. Each must get exactly its events, in order. The time and the CPU time
+    /// include the TLS handshakes. After a second restart the storm is repeated, while another client of that
+    /// member puts a key 500 times per second, and watches it. The latencies are those of the puts that it
+    /// sends during the storm.
+    ///
     /// Storm cases: the store starts with `--keys` pods of 1 KiB. Three loads then run against the leader for
     /// four times `--seconds`. Each is a separate process, so that generating the storm does not delay the
     /// heartbeats. Peak RSS is that of the largest member meanwhile. The loads are:
@@ -323,6 +330,7 @@ mod tests {
             ("kubemix --nodes 0", "no cluster"),
             ("compression --members 0", "no cluster"),
             ("compare --rounds 0", "nothing to compare"),
+            ("compare resume-key --clients 0", "no watch to resume"),
             ("cores --groups 4", "more groups than prefixes"),
             ("cores --keelson =x", "no name"),
             ("cores --keys 863", "a caller without a key"),

@@ -41,6 +41,8 @@ pub(crate) const COMPARE_TARGET_LAST_CHANGE: i32 = 1000;
 pub(crate) const COMPARE_LESS: i32 = 2;
 /// `EventType::DELETE` of etcd.
 pub(crate) const EVENT_DELETE: i32 = 1;
+/// `FilterType::NOPUT` of etcd.
+pub(crate) const FILTER_NO_PUT: i32 = 0;
 
 /// A message as one gRPC frame: a zero byte (not compressed), the length as four bytes big-endian, the message.
 pub(crate) fn frame(message: &impl Message) -> Bytes {
@@ -403,6 +405,8 @@ pub(crate) struct WatchCreateRequest {
     pub(crate) range_end: Bytes,
     #[prost(int64, tag = "3")]
     pub(crate) start_revision: i64,
+    #[prost(int32, repeated, tag = "5")]
+    pub(crate) filters: Vec<i32>,
     #[prost(bool, tag = "6")]
     pub(crate) prev_kv: bool,
 }

@@ -2,6 +2,7 @@
 
 use super::distance::{self, Distance};
 use super::figures::{self, Figure};
+use super::resume::{self, Backlog, Watched};
 use super::storm::{self, Storm};
 use crate::values::Content;
 
@@ -24,6 +25,8 @@ pub(crate) enum Run {
     Storm(Storm),
     /// Writes, gets and watches at fixed rates.
     Distance,
+    /// A restart of one member, after which its clients resume their watches at once.
+    Resume(Watched, Backlog),
 }
 
 impl Run {
@@ -31,7 +34,7 @@ impl Run {
     fn line(&self) -> String {
         match self {
             Run::Load(line) | Run::Cold(line) | Run::Churn(line) | Run::Kills(line) => line.clone(),
-            Run::Rest | Run::Restart | Run::Storm(_) | Run::Distance => String::new(),
+            Run::Rest | Run::Restart | Run::Storm(_) | Run::Distance | Run::Resume(..) => String::new(),
         }
     }
 }
@@ -56,7 +59,7 @@ impl Case {
     fn is_default(&self) -> bool {
         !self.name.starts_with(LONG)
             && !self.name.starts_with(SUMMARY)
-            && !matches!(self.run, Run::Storm(_) | Run::Distance)
+            && !matches!(self.run, Run::Storm(_) | Run::Distance | Run::Resume(..))
     }
 
     /// The key for this case's samples: its name and the store's size.
@@ -168,7 +171,7 @@ const SUMMARY_CASES: &[(&str, &str, &str, &[Figure])] = &[
 
 /// Names and titles of all cases.
 pub(crate) fn list() -> Vec<(&'static str, String)> {
-    let all = all(5.0, &[200_000]);
+    let all = all(5.0, &[200_000], Backlog::default());
     all.iter().flat_map(|group| group.cases.iter().map(|case| (case.name, case.title.clone()))).collect()
 }
 
@@ -181,12 +184,13 @@ pub(crate) fn picked(
     seconds: f64,
     sizes: &[u64],
     values: Content,
+    backlog: Backlog,
 ) -> Result<Vec<Group>, String> {
     let is = |name: &str, case: &Case| match name.strip_suffix('*') {
         Some(start) => case.name.starts_with(start),
         None => case.name == name,
     };
-    let mut groups = all(seconds, sizes);
+    let mut groups = all(seconds, sizes, backlog);
     for name in names {
         if !groups.iter().flat_map(|group| &group.cases).any(|case| is(name, case)) {
             return Err(format!("unknown case `{name}`; see --list-cases"));
@@ -206,7 +210,7 @@ pub(crate) fn picked(
 
 /// All cases. `seconds` is the duration of one load, and `sizes` are the key counts for cases that depend on
 /// store size.
-fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
+fn all(seconds: f64, sizes: &[u64], backlog: Backlog) -> Vec<Group> {
     let case = |name, title: &str, line: &str, figures| {
         // kubemix has phases, and needs a longer run to cover them.
         let length = if line.contains("kubemix") { seconds.max(5.0) * 4.0 } else { seconds };
@@ -528,6 +532,11 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
         store: Store { distance: Some(distance), ..Store::of(distance::KEYS) },
         cases: vec![Case { run: Run::Distance, ..case(name, &distance.title(), "", figures::DISTANCE) }],
     }));
+    groups.extend(resume::CASES.map(|(name, watched, what)| {
+        let Backlog { clients, changes } = backlog;
+        let title = format!("{clients} clients resume watching {what}, behind {changes} changes of 1 KiB");
+        alone(Case { run: Run::Resume(watched, backlog), ..case(name, &title, "", figures::RESUME) })
+    }));
     groups
 }
 
@@ -540,7 +549,8 @@ mod tests {
 
     #[test]
     fn every_case_is_a_command_line_that_parses() {
-        let all = |values| picked(&["*".to_owned()], 3.0, &[1000], values).expect("all cases");
+        let all =
+            |values| picked(&["*".to_owned()], 3.0, &[1000], values, Backlog::default()).expect("all cases");
         for group in [Content::Random, Content::Realistic].into_iter().flat_map(all) {
             for case in group.cases {
                 let line = case.run.line();
@@ -558,7 +568,8 @@ mod tests {
         for (name, want) in
             [("summary-put", (true, true)), ("mixed-300", (true, false)), ("storm", (false, false))]
         {
-            let group = &picked(&[name.to_owned()], 1.0, &[1000], Content::Realistic).expect(name)[0];
+            let group = &picked(&[name.to_owned()], 1.0, &[1000], Content::Realistic, Backlog::default())
+                .expect(name)[0];
             let has_flag = group.cases[0].run.line().contains(REALISTIC);
             assert_eq!((group.store.is_realistic, has_flag), want, "{name}");
         }
@@ -568,8 +579,8 @@ mod tests {
     fn cases_are_picked_by_name_or_by_how_they_begin() {
         let names = |picked: &[&str]| -> Vec<String> {
             let picked: Vec<String> = picked.iter().map(|name| (*name).to_owned()).collect();
-            let groups =
-                super::picked(&picked, 1.0, &[1000, 2_500_000], Content::Random).expect("known names");
+            let groups = super::picked(&picked, 1.0, &[1000, 2_500_000], Content::Random, Backlog::default())
+                .expect("known names");
             groups.iter().flat_map(|group| group.cases.iter().map(Case::id)).collect()
         };
         assert_eq!(names(&["put-1", "put-1000"]), ["put-1", "put-1000"]);
@@ -577,11 +588,14 @@ mod tests {
             names(&["page*"]),
             ["page-first, 1k keys", "page-any, 1k keys", "page-first, 2.5M keys", "page-any, 2.5M keys"]
         );
-        assert!(super::picked(&["got".to_owned()], 1.0, &[1000], Content::Random).is_err());
+        assert!(
+            super::picked(&["got".to_owned()], 1.0, &[1000], Content::Random, Backlog::default()).is_err()
+        );
         assert_eq!(names(&["long-o*"]), ["long-overwrites"]);
         let all = names(&[]);
         assert!(all.iter().all(|name| !name.starts_with(LONG)), "what takes minutes runs only when named");
         assert!(all.iter().all(|name| !name.starts_with("storm")), "storms run only when named");
+        assert!(all.iter().all(|name| !name.starts_with("resume")), "as do the resume cases");
         let different: std::collections::BTreeSet<_> = all.iter().collect();
         assert_eq!(all.len(), different.len(), "no two cases keep their samples under one id");
     }

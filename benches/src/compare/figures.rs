@@ -160,6 +160,19 @@ pub(crate) const DISTANCE: &[Figure] = &[
     figure("put to event p50 ms", Better::Less, |report| ms(report, "/latency_us/p50")),
     figure("server cores", Better::Less, |report| ratio(report, "/server/cpu_seconds", "/seconds")),
 ];
+/// Figures for a storm of resumed watches, and for the writer and the live watcher beside it.
+pub(crate) const RESUME: &[Figure] = &[
+    plotted("s until all have caught up", Better::Less, |report| at(report, "/seconds")),
+    plotted("server CPU s", Better::Less, |report| at(report, "/server/cpu_seconds")),
+    GROWTH,
+    figure("puts during the storm", Better::Neither, |report| at(report, "/live/puts")),
+    figure("put p50 ms", Better::Less, |report| ms(report, "/live/put_us/p50")),
+    plotted("put p99 ms", Better::Less, |report| ms(report, "/live/put_us/p99")),
+    figure("slowest put ms", Better::Less, |report| ms(report, "/live/put_us/max")),
+    figure("put to event p50 ms", Better::Less, |report| ms(report, "/live/event_us/p50")),
+    plotted("put to event p99 ms", Better::Less, |report| ms(report, "/live/event_us/p99")),
+    figure("slowest event ms", Better::Less, |report| ms(report, "/live/event_us/max")),
+];
 /// Figures for watch progress requests.
 pub(crate) const PROGRESS: &[Figure] = &[
     figure("response p50 ms", Better::Less, |report| ms(report, "/progress/latency_us/p50")),

@@ -126,6 +126,10 @@ impl Options {
         words.extend(program.flags.iter().cloned());
         shell_line(&words)
     }
+
+    fn spawn(&self, side: Side, command: &str) -> Result<Process, Failure> {
+        syncs::delayed(self.conditions.sync_delay(), || Process::start_shell(command, &self.log(side)))
+    }
 }
 
 impl Members {
@@ -145,10 +149,7 @@ impl Members {
     ) -> Result<Members, Failure> {
         std::fs::create_dir_all(options.data(side))?;
         let conditions = options.conditions;
-        let start = |port| {
-            let spawn = || Process::start_shell(&command(port), &options.log(side));
-            Ok((port, syncs::delayed(conditions.sync_delay(), spawn)?))
-        };
+        let start = |port| Ok((port, options.spawn(side, &command(port))?));
         let mut servers = options.ports(side).map(start).collect::<Result<Vec<_>, Failure>>()?;
         for (port, server) in &mut servers {
             server.ready(&loopback(&[*port], conditions.tls), READY_PATIENCE).await?;
@@ -211,6 +212,14 @@ impl Members {
             self.servers.iter_mut().find(|(port, _)| *port != leader).expect("it had others");
         survivor.ready(&loopback(&[*port], self.conditions.tls), READY_PATIENCE).await?;
         Ok(())
+    }
+
+    /// Kills the member with this client port with SIGKILL, starts it again, and waits until it serves a read.
+    pub(super) async fn restart(&mut self, options: &Options, side: Side, port: u16) -> Result<(), Failure> {
+        let (_, server) = self.servers.iter_mut().find(|(at, _)| *at == port).expect("a member's port");
+        server.kill()?;
+        *server = options.spawn(side, &options.command(side, port))?;
+        server.ready(&loopback(&[port], self.conditions.tls), READY_PATIENCE).await.map(drop)
     }
 
     pub(super) fn kill(&mut self) -> Result<(), Failure> {

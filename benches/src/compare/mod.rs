@@ -10,9 +10,9 @@
 //! Loads run as processes of their own, by this same program: what one leaves behind does not touch the next.
 //!
 //! Reading order: [`figures`] (what is read from a report), [`cases`], [`machine`], [`conditions`],
-//! [`members`], [`upkeep`], [`trial`] (one case on one server), [`storm`], [`distance`], [`runner`],
-//! [`samples`] (medians and ratios), [`table`], [`plot`], and the comparisons of their own: [`cold`],
-//! [`compression`], [`cores`], [`nodes`], [`transfers`].
+//! [`members`], [`upkeep`], [`trial`] (one case on one server), [`storm`], [`distance`], [`resume`],
+//! [`runner`], [`samples`] (medians and ratios), [`table`], [`plot`], and the comparisons of their own:
+//! [`cold`], [`compression`], [`cores`], [`nodes`], [`transfers`].
 
 pub(crate) mod cases;
 pub(crate) mod cold;
@@ -25,6 +25,7 @@ pub(crate) mod machine;
 pub(crate) mod members;
 pub(crate) mod nodes;
 pub(crate) mod plot;
+pub(crate) mod resume;
 pub(crate) mod runner;
 pub(crate) mod samples;
 mod storm;

@@ -12,6 +12,7 @@ use super::cases::{Group, REALISTIC};
 use super::conditions::Conditions;
 use super::machine::{Machine, load_average};
 use super::members::Members;
+use super::resume::Backlog;
 use super::samples::{Comparison, Sample, Side};
 use super::trial;
 use crate::client::Failure;
@@ -160,6 +161,7 @@ pub(crate) async fn run(
     options: &Options,
     groups: &[Group],
     values: Content,
+    backlog: Backlog,
     begun: Option<Comparison>,
     mut keep: impl FnMut(&Comparison) -> Result<(), Failure>,
 ) -> Result<Comparison, Failure> {
@@ -174,12 +176,13 @@ pub(crate) async fn run(
         members: options.members,
         values,
         conditions: options.conditions,
+        backlog,
         loads: Vec::new(),
         samples: Vec::new(),
     };
     if let Some(begun) = begun {
         if !begun.is_like(&comparison) {
-            let reason = "the samples are from a different machine, version, --seconds, --keys, --values, --members, --all-members, --tls or delay";
+            let reason = "the samples are from a different machine, version, --seconds, --keys, --values, --clients, --changes, --members, --all-members, --tls or delay";
             return Err(Failure::Usage(format!("cannot resume: {reason}")));
         }
         comparison = begun;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::conditions::Conditions;
 use super::figures::Better;
 use super::machine::Machine;
+use super::resume::Backlog;
 use crate::values::Content;
 
 /// One of the two.
@@ -65,6 +66,8 @@ pub(crate) struct Comparison {
     /// TLS, delays, and where the load went.
     #[serde(default)]
     pub(crate) conditions: Conditions,
+    #[serde(default)]
+    pub(crate) backlog: Backlog,
     /// The load average after each round.
     pub(crate) loads: Vec<f64>,
     pub(crate) samples: Vec<Sample>,
@@ -163,6 +166,7 @@ impl Comparison {
                 all.members,
                 all.values,
                 all.conditions,
+                all.backlog,
             )
         };
         conditions(self) == conditions(other) && self.seconds.total_cmp(&other.seconds).is_eq()
@@ -202,6 +206,7 @@ pub(crate) mod tests {
             members: 1,
             values: Content::Random,
             conditions: Conditions::default(),
+            backlog: Backlog::default(),
             loads: vec![0.5],
             samples: etcd.chain(keelson).collect(),
         }

@@ -128,6 +128,7 @@ fn row(cells: [&str; 6], has_etcd: bool) -> String {
 fn durations(comparison: &Comparison, groups: &[Group]) -> String {
     let duration = |run: &Run| match run {
         Run::Storm(storm) => format!("storms of {} s", storm.storm_seconds()),
+        Run::Resume(..) => "watches that run until they have caught up".to_owned(),
         _ => format!("loads of {} s", comparison.seconds),
     };
     let all: BTreeSet<String> =

@@ -17,6 +17,7 @@ use super::cases::{Case, Run};
 use super::distance;
 use super::machine::Others;
 use super::members::Members;
+use super::resume;
 use super::runner::Options;
 use super::samples::Side;
 use super::upkeep::Upkeep;
@@ -139,6 +140,9 @@ pub(super) async fn run(
         Run::Distance => {
             let others = Others::begin(Some(members.processes()));
             Ok((distance::run(options, members).await?, others.cores()))
+        }
+        Run::Resume(watched, backlog) => {
+            Ok((resume::run(options, side, members, *watched, *backlog).await?, None))
         }
         Run::Rest => {
             let (processes, others) = (members.processes(), Others::begin(Some(members.processes())));
