@@ -56,7 +56,7 @@ use crate::log::{GroupId, Log, LogOptions};
 use crate::manifest::Edit;
 use crate::mvcc::live::LiveKeys;
 use crate::mvcc::view::View;
-use crate::mvcc::{Digest, Direction, HistoryPages, KeyMeta, KeyRange, Write};
+use crate::mvcc::{ChangeLimits, Digest, Direction, HistoryPages, KeyMeta, KeyRange, Write};
 use crate::table::Applied;
 use crate::table::choice::NEWEST_MAX;
 use crate::table::memtable::Memtable;
@@ -733,6 +733,25 @@ impl Engine {
         // Taken after the view: no merge in it has applied a later one.
         let compacted = self.compacted();
         self.damages.noted(view.history(space, range, (from, to), compacted))
+    }
+
+    /// The puts and deletions of the user keys in `ranges` with a revision from `from` to `to`, in no order. `None` if they exceed `limits`,
+    /// or `from` is not above the compaction revision. Transfers between stores do not count.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] and [`Error::Io`] from a table.
+    pub fn changes(
+        &self,
+        ranges: &[KeyRange],
+        (from, to): (i64, i64),
+        limits: &mut ChangeLimits,
+    ) -> Result<Option<Vec<KeyMeta>>> {
+        let view = self.view();
+        // Read after the view, so that no merge in the view has applied a later compaction.
+        if from <= self.compacted() {
+            return Ok(None);
+        }
+        self.damages.noted(view.changes(ranges, (from, to), limits))
     }
 
     /// As [`Engine::history`] for all user keys from the first revision on, oldest first and in pages. The caller must already hold a

@@ -87,7 +87,7 @@ pub use self::{
         Saving, Scavenged, ScavengedIndex, ScavengedValues, ScrubStep, Survey, Zeros,
     },
     file_names::is_store_file,
-    mvcc::{Digest, HistoryPages, PageStep, PastVersion},
+    mvcc::{ChangeLimits, Digest, HistoryPages, PageStep, PastVersion},
     table::{Applied, Direction, Write},
     types::{FileId, Pointer, Space},
     values::{Pin, PinTime},

@@ -89,9 +89,14 @@ impl Engine {
     /// Pairs a compressed value from the log with its dictionary, for [`Engine::append_value`].
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if the store lacks the dictionary.
-    pub fn logged_value(&self, stored: Bytes, compression: Compression) -> Result<StoredValue> {
-        self.damages.noted(self.values.dictionaries.stored(stored, compression, &mut None))
+    /// As [`Engine::decompress`], if the store lacks the dictionary.
+    pub fn logged_value(
+        &self,
+        revision: i64,
+        stored: Bytes,
+        compression: Compression,
+    ) -> Result<StoredValue> {
+        self.unless_compacted(revision, self.values.dictionaries.stored(stored, compression, &mut None))
     }
 
     /// Appends a value to `out`, decompressing it if necessary. It needs no [`crate::Pin`], and reads no
@@ -109,7 +114,11 @@ impl Engine {
     /// [`Error::Compacted`] if the value's dictionary was dropped after a compaction; otherwise
     /// [`Error::Corrupt`].
     pub fn decompress(&self, revision: i64, stored: &[u8], compression: Compression) -> Result<Bytes> {
-        let value = self.values.dictionaries.decompress(stored, compression, &mut None);
+        self.unless_compacted(revision, self.values.dictionaries.decompress(stored, compression, &mut None))
+    }
+
+    /// Reports the failure to decode a value of `revision` as corruption, unless a compaction explains it.
+    fn unless_compacted<T>(&self, revision: i64, value: Result<T>) -> Result<T> {
         match self.compacted() {
             oldest if value.is_err() && revision <= oldest => Err(Error::Compacted { oldest }),
             _ => self.damages.noted(value),

@@ -35,7 +35,7 @@ use crate::batch::Deletions;
 use crate::types::{FileId, Revision, Space, Value};
 
 /// Maximum keys that a reader visits per acquisition of the memtable's lock.
-const CHUNK: usize = 256;
+pub(crate) const CHUNK: usize = 256;
 /// The largest memtable size for which a filter is dimensioned, bytes.
 const FILTERED_BYTES_MAX: u64 = 1 << 30;
 
@@ -281,7 +281,7 @@ impl Memtable {
         out.restart(0, 0);
         let content = self.content.read();
         let start = resume.map_or(&range.start[..], |resume| &resume.key);
-        let slots = content.leaves(space).slots_from(start);
+        let slots = content.leaves(space).slots_since(start, range, window.0);
         if resume.is_some() {
             prefetch(slots.clone(), range, CHUNK);
         }

@@ -153,21 +153,9 @@ impl TableVersions {
                 }
                 at += 1;
             }
-            self.position = self.next_interval()?.then_some(0);
+            self.position = self.walker.next_in(self.window)?.then_some(0);
         }
         Ok(())
-    }
-
-    fn next_interval(&mut self) -> Result<bool> {
-        if !self.walker.is_last_of_block() {
-            return self.walker.next();
-        }
-        let mut at = self.walker.block_at() + 1;
-        let blocks = &self.walker.table().index().blocks;
-        while at < self.walker.blocks().end && !blocks[at].revisions.meet(self.window) {
-            at += 1;
-        }
-        self.walker.go_to_block(at)
     }
 }
 

@@ -97,6 +97,16 @@ impl Walker {
         Ok(true)
     }
 
+    /// As [`Walker::next`], but skips the blocks that have no revision in the inclusive `window`.
+    pub(crate) fn next_in(&mut self, window: (i64, i64)) -> Result<bool> {
+        if !self.is_last_of_block() {
+            return self.next();
+        }
+        let blocks = &self.table.index().blocks;
+        let next = (self.block_at + 1..self.blocks.end).find(|at| blocks[*at].revisions.meet(window));
+        self.go_to_block(next.unwrap_or(self.blocks.end))
+    }
+
     /// Whether the next interval is in another block.
     pub(crate) fn is_last_of_block(&self) -> bool {
         self.block.as_ref().is_none_or(|block| self.interval_at + 1 >= block.n_intervals())

@@ -18,10 +18,10 @@ use tokio::time::Instant;
 
 use super::STEP_WATCHERS;
 use super::delivery::rest_after;
-use super::history::PieceCache;
 use super::interest::Interest;
 use super::merged::{Cohorts, Gateway, Scanner};
 use super::messages::WatchAnswer;
+use super::piece::PieceCache;
 use super::queue::{Stamp, StreamState};
 use super::sources::Sources;
 use crate::admission::Lanes;

@@ -64,6 +64,13 @@ impl Interest {
         self.keys.get(key).into_iter().for_each(&mut f);
         each(&self.intervals, key, &mut f);
     }
+
+    /// Whether any watcher has `key` in its range.
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        let mut is_watched = false;
+        self.each(key, |_| is_watched = true);
+        is_watched
+    }
 }
 
 type Tree = Option<Box<Node>>;

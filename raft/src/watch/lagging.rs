@@ -2,6 +2,7 @@
 //! that each needs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 
 /// A stream's lagging watchers, ordered by cursor. Invariant: each cursor equals its watcher's `next`.
 #[derive(Default)]
@@ -41,6 +42,11 @@ impl Lagging {
     /// The cursor and id of the watcher that is furthest behind.
     pub(super) fn first(&self) -> Option<(i64, i64)> {
         self.by_cursor.first().copied()
+    }
+
+    /// The cursor and id that follow `previous`.
+    pub(super) fn after(&self, previous: (i64, i64)) -> Option<(i64, i64)> {
+        self.by_cursor.range((Excluded(previous), Unbounded)).next().copied()
     }
 
     /// Cursors and watch ids, ascending.

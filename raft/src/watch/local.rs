@@ -13,21 +13,21 @@ use engine::KeyRange;
 
 use super::STEP_WATCHERS;
 use super::delivery::picks;
-use super::history::{self, Piece};
+use super::history;
 use super::hub::{Hub, Inner, WatcherId};
 use super::interest::Interest;
+use super::piece::Origin;
 use super::preload;
 use super::queue::Stamp;
 use super::sources::Sources;
 use crate::replica::{Batch, LazyBatch, Recent};
-use crate::state::HistoryPoint;
-use crate::types::{Counters, Error, Result};
+use crate::types::{Counters, Error};
 
 /// Bytes of log entries per read of the hub.
 const READ_BYTES: usize = 1024 * 1024;
 
-/// Bytes of log entries per read of a lagging watcher.
-const PIECE_BYTES: usize = 256 * 1024;
+/// Bytes of the changes from the log that are offered at once.
+const BATCH_BYTES: usize = 64 * 1024;
 
 /// Watchers that are served before the hub yields, at the end of a batch. Each yield costs their streams a write to a socket.
 const STEP_DELIVERIES: usize = 8 * STEP_WATCHERS;
@@ -52,6 +52,10 @@ impl Hub {
             let recent = match self.sources.tail.read(position) {
                 Recent::Batches(batches) => {
                     let Some(last) = batches.last().map(|batch| batch.outline().last) else { break };
+                    if self.lock().skip_unwatched(&self.sources, &batches) {
+                        until.get_or_insert(last);
+                        continue;
+                    }
                     if self.preload(&batches).await {
                         until.get_or_insert(last);
                         if self.lock().position != position {
@@ -67,11 +71,17 @@ impl Hub {
             let batches = match recent {
                 Ok(batches) => Batch::joined(batches),
                 Err(upto) => {
-                    let read = history::read(&self.sources, position + 1, resume, READ_BYTES);
+                    let read =
+                        history::read(&self.sources, position + 1, resume, READ_BYTES).and_then(|piece| {
+                            Ok((
+                                piece.batches(&self.sources.engine, position + 1, BATCH_BYTES, |_| true)?,
+                                piece.origin,
+                            ))
+                        });
                     let mut inner = self.lock();
                     inner.check_division(&self.sources);
-                    let piece = match read {
-                        Ok(piece) => piece,
+                    let (batches, origin) = match read {
+                        Ok(read) => read,
                         Err(error) => {
                             if error != Error::Compacted {
                                 tracing::error!(%error, "failed to read events for watches");
@@ -80,12 +90,12 @@ impl Hub {
                             continue;
                         }
                     };
-                    inner.resume = Some(piece.resume);
-                    if piece.batches.is_empty() {
-                        inner.position = inner.position.max(upto.min(piece.resume.revision));
+                    let Origin::Log { resume, .. } = origin else { unreachable!("it was read from the log") };
+                    inner.resume = Some(resume);
+                    if batches.is_empty() {
+                        inner.position = inner.position.max(upto.min(resume.revision));
                     }
-                    drop(inner);
-                    piece.batches
+                    batches
                 }
             };
             let mut offered = position;
@@ -118,25 +128,23 @@ impl Hub {
         preload::run(&self.sources, &self.offload, batches, steps).await;
         true
     }
-
-    /// The history from revision `from` on, as [`history::read`] returns it. A recent read is reused, unless the log
-    /// then ended below `upto`.
-    pub(super) fn history(&self, from: i64, upto: i64, resume: Option<HistoryPoint>) -> Result<Arc<Piece>> {
-        if from >= self.sources.applied.compacted()
-            && let Some(piece) = self.lock().cache.find(from, upto)
-        {
-            return Ok(piece);
-        }
-        let piece = Arc::new(history::read(&self.sources, from, resume, PIECE_BYTES)?);
-        self.lock().cache.keep(&piece);
-        Ok(piece)
-    }
 }
 
 impl Inner {
     /// Makes a watcher live. It must have all changes up to `position`.
     pub(super) fn go_live(&mut self, range: &KeyRange, id: WatcherId) {
         self.live.insert(range, id);
+    }
+
+    /// Moves the position past the first `batches` that concern no live watcher, so that their values are not decompressed. Returns whether
+    /// there were any.
+    fn skip_unwatched(&mut self, sources: &Sources, batches: &[Arc<LazyBatch>]) -> bool {
+        self.check_division(sources);
+        let is_unwatched = |batch: &&Batch| {
+            batch.large.is_none() && !batch.changes.iter().any(|change| self.live.contains(&change.key))
+        };
+        let last = batches.iter().map(|batch| batch.outline()).take_while(is_unwatched).last();
+        last.inspect(|batch| self.position = self.position.max(batch.last)).is_some()
     }
 
     /// Queues the changes of `batch` for the live watchers that want them, and returns the number of events. Adds

@@ -2,7 +2,7 @@
 //!
 //! * `sources`: what watches read from. The newest changes are in memory, in [`crate::replica::Tail`].
 //! * `previous`: the previous pairs of recent changes.
-//! * `history`: older changes, read from the log itself.
+//! * `history`: older changes, read from the log itself. `narrow`: those of a few keys, from the index. `piece`: what both return.
 //! * `large`: a large deletion, which is read piece by piece.
 //! * `hub`: one per shard: its streams and watchers; one wake-up per applied batch.
 //! * `local`: delivers applied changes to a hub's live watchers. `delivery`: the steps that `merged` shares.
@@ -18,7 +18,7 @@
 //!
 //! A watcher is a cursor: the next revision it must see. While it keeps up it is *live*, and the hub queues
 //! what it wants. If its stream's queue is full, or it starts in the past, it *lags*: nothing is kept for it
-//! but the cursor, and its stream reads the log from there until it has caught up.
+//! but the cursor, and its stream reads the index or the log from there until it has caught up.
 //!
 //! A value is decompressed once for all watchers. For each it is then copied four times: into the response,
 //! into the connection's write buffer, into a TLS record, and into the kernel. A list's values are
@@ -41,6 +41,8 @@ mod large;
 mod local;
 mod merged;
 mod messages;
+mod narrow;
+mod piece;
 mod preload;
 mod previous;
 mod queue;

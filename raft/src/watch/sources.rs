@@ -2,6 +2,7 @@
 //! changes. It also looks up the previous key-value pair of a change.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use engine::{Engine, Space, Value};
@@ -63,6 +64,9 @@ pub(super) fn before(sources: &Sources, change: &KeyChange) -> Result<Option<Key
         // Copied, since the value may be a slice of a frame or a block.
         pair.value = Bytes::copy_from_slice(&pair.value);
     }
-    sources.previous.insert(change.revision, pair.clone());
+    // An older change can only be needed again by another lagging watcher.
+    if change.revision > sources.tail.after() || sources.counters.slow_watchers.load(Ordering::Relaxed) > 1 {
+        sources.previous.insert(change.revision, pair.clone());
+    }
     Ok(Some(pair))
 }

@@ -33,6 +33,7 @@ mod lease;
 mod listings;
 mod members;
 mod messages;
+mod narrow;
 mod ordering;
 mod partitions;
 mod parts;

@@ -85,6 +85,7 @@ pub fn settings(data_dir: &Path) -> Settings {
         answer_bytes: 16 << 20,
         release_memory: || {},
         part_keys: 4,
+        narrow_changes_max: 4,
         quota_bytes: 2 << 30,
         kept_log_bytes: 1 << 30,
         clears_alarms: true,

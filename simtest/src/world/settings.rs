@@ -64,5 +64,7 @@ pub(super) fn settings_of(plan: &Plan, host: Host) -> Settings {
         settings.scrub_interval = SCRUB;
     }
     settings.part_keys = PART_KEYS;
+    // Watchers catch up from the log, from the index, or from both.
+    settings.narrow_changes_max = [0, 4, settings.narrow_changes_max][(plan.seed as usize % 3 + host) % 3];
     settings
 }

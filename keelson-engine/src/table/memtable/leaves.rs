@@ -155,9 +155,7 @@ impl Leaves {
     /// Whether `range` has a version with a revision in `from..=to`, ignoring transfers between stores. Skips leaves whose versions are all
     /// older than `from`.
     pub(super) fn has_changed(&self, range: &KeyRange, (from, to): (i64, i64)) -> bool {
-        let leaves = self.leaves_from(&range.start).take_while(|leaf| !range.is_past(leaf.key()));
-        let mut slots = leaves.filter(|leaf| leaf.newest >= from).flat_map(|leaf| leaf.slots.items());
-        slots.any(|slot| {
+        self.slots_since(&range.start, range, from).any(|slot| {
             let mut newer = slot.versions.iter().rev().take_while(|version| version.main >= from);
             slot.newest() >= from
                 && range.contains(&slot.key)
@@ -179,6 +177,20 @@ impl Leaves {
         let mut leaves = self.leaves_from(start);
         let first = leaves.next().map(|leaf| &leaf.slots.items()[leaf.slots.position(start)..]);
         first.into_iter().chain(leaves.map(|leaf| leaf.slots.items())).flatten().map(|slot| &**slot)
+    }
+
+    /// As [`Leaves::slots_from`], but skips the leaves that are past `range`, or have no version at or above revision `main`.
+    pub(super) fn slots_since<'a>(
+        &'a self,
+        start: &'a [u8],
+        range: &'a KeyRange,
+        main: i64,
+    ) -> impl Iterator<Item = &'a Slot> + Clone {
+        let leaves = self.leaves_from(start).take_while(|leaf| !range.is_past(leaf.key()));
+        leaves.filter(move |leaf| leaf.newest >= main).flat_map(move |leaf| {
+            let first = if leaf.key() < start { leaf.slots.position(start) } else { 0 };
+            leaf.slots.items()[first..].iter().map(|slot| &**slot)
+        })
     }
 
     /// Slots with a key below `end`, descending.

@@ -51,6 +51,8 @@ pub struct StoreConfig {
     /// Maximum number of keys that one log entry deletes for a range or a lease. A larger deletion is split into parts,
     /// with writes of other keys between them.
     pub part_keys: usize,
+    /// Maximum number of changes that one step of a lagging watcher reads from the index. With 0, all read the log.
+    pub narrow_changes_max: usize,
     /// Space that keys may use before the NOSPACE alarm, bytes; 0 and below: no quota.
     pub quota_bytes: i64,
     /// Bytes of log retained only for unavailable members. A member that lacks more installs a snapshot when it

@@ -4,9 +4,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use engine::batch::{Op, StoredOp};
+use engine::KeyRange;
+use engine::batch::Op;
 use engine::compression::StoredValue;
-use engine::{Engine, KeyRange};
 
 use engine::batch;
 use serde::{Deserialize, Serialize};
@@ -58,23 +58,6 @@ impl KeyChange {
             }),
         };
         KeyChange { revision, sub, key: op.key.clone(), put, previous: None }
-    }
-
-    /// The change that a logged op makes at `revision`, with its value decompressed.
-    ///
-    /// # Errors
-    /// Those of [`Engine::decompress`].
-    pub fn of_stored(
-        revision: i64,
-        sub: u32,
-        stored: &StoredOp,
-        engine: &Engine,
-    ) -> engine::Result<KeyChange> {
-        let mut change = KeyChange::of(revision, sub, &stored.op);
-        if let (Some(compression), Some(put)) = (stored.compression, &mut change.put) {
-            put.value = engine.decompress(revision, &put.value, compression)?;
-        }
-        Ok(change)
     }
 
     /// Whether the key did not exist before this revision.

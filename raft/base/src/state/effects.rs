@@ -183,8 +183,9 @@ impl Effects {
         let mut changes = std::mem::take(&mut self.events);
         let mut compressed = Vec::with_capacity(self.compressed_events.len());
         for (at, compression) in self.compressed_events.drain(..) {
-            let put = changes[at].put.as_mut().expect("it has a compressed value");
-            compressed.push((at, engine.logged_value(std::mem::take(&mut put.value), compression)?));
+            let KeyChange { revision, put, .. } = &mut changes[at];
+            let stored = std::mem::take(&mut put.as_mut().expect("it has a compressed value").value);
+            compressed.push((at, engine.logged_value(*revision, stored, compression)?));
         }
         Ok(StoredChanges { changes, compressed })
     }

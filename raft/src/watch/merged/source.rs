@@ -18,22 +18,22 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use super::parked::ParkedPolls;
-use super::wants::Wants;
+use super::wants::{Cover, Wants};
 use super::wire::{CATCH_UP, End, PageStart, Subject, WatchRequest, WatchResponse};
 use crate::admission::{Gate, Lanes, Pacer, Sender, Turn};
 use crate::replica::{Batch, Recent};
 use crate::state::{KeyChange, LargeChange, Previous};
 use crate::types::{Error, Result};
-use crate::watch::history::{self, PieceCache};
 use crate::watch::large::read_parts;
+use crate::watch::piece::{PIECE_BYTES, PieceCache};
 use crate::watch::sources::{Sources, before};
+use crate::watch::{history, narrow};
 
 /// A revision with more bytes of wanted changes than this is read in pages. Also the cap on a request's
 /// `bytes_max`.
 const REVISION_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Maximum number of tail batches that one step reads. `STEP_BYTES` limits a step that reads the log.
+/// Maximum number of tail batches that one step reads. It decompresses about [`PIECE_BYTES`] at most.
 const STEP_BATCHES: usize = 1024;
-const STEP_BYTES: usize = 256 * 1024;
 /// Maximum number of read steps for one response. The response ends after that many, even if it has no
 /// changes.
 const STEPS_MAX: usize = 8;
@@ -162,28 +162,45 @@ impl Sources {
         WatchResponse { compacted: self.applied.compacted(), changes, end }
     }
 
-    /// Reads the next batches with revisions above `after`, from the tail, the history cache or the log.
-    /// Empty if `after` is the newest revision.
-    fn batches_after(&self, after: i64) -> Result<Vec<Arc<Batch>>> {
+    /// Reads the next batches with revisions above `after`, from the tail, the history cache, the index if `tries_index`, or the log. They
+    /// have at least the changes of `keys`, and perhaps no values of others. Empty if `after` is the newest revision.
+    fn batches_after(&self, after: i64, keys: &Cover, tries_index: bool) -> Result<Vec<Arc<Batch>>> {
+        let (from, wants) = (after + 1, |change: &KeyChange| keys.contains(&change.key));
         if let Recent::Batches(batches) = self.tail.read_first(after, STEP_BATCHES) {
             let mut bytes = 0;
-            let step = batches.iter().take_while(|batch| {
-                let has_room = bytes < STEP_BYTES;
-                bytes += if batch.is_decompressed() { 0 } else { batch.bytes };
-                has_room
+            let step = batches.iter().map_while(|batch| {
+                let outline = batch.outline();
+                if bytes >= PIECE_BYTES {
+                    return None;
+                }
+                if batch.is_decompressed() {
+                    return Some(batch.decompressed(&self.engine));
+                }
+                bytes += batch.bytes;
+                if outline.changes.iter().any(wants) {
+                    return Some(batch.decompressed(&self.engine));
+                }
+                Some(Some(Arc::new(Batch { after: outline.after, last: outline.last, ..Batch::default() })))
             });
-            if let Some(batches) = step.map(|batch| batch.decompressed(&self.engine)).collect() {
+            if let Some(batches) = step.collect() {
                 return Ok(batches);
             }
         }
-        if after + 1 >= self.applied.compacted()
-            && let Some(piece) = self.merged.cache.lock().find(after + 1, after + 1)
-        {
-            return Ok(piece.batches.iter().filter(|batch| batch.last > after).cloned().collect());
-        }
-        let piece = Arc::new(history::read(self, after + 1, None, STEP_BYTES)?);
-        self.merged.cache.lock().keep(&piece);
-        Ok(piece.batches.clone())
+        let (cache, ranges) = (&self.merged.cache, keys.intervals());
+        let cached =
+            (from >= self.applied.compacted()).then(|| cache.lock().find(ranges, from, from)).flatten();
+        let piece = match cached {
+            Some(piece) => piece,
+            None => {
+                let is_tried = tries_index && narrow::is_indexed(self, from);
+                let narrow = if is_tried { narrow::read(self, ranges, from, &[])? } else { None };
+                let piece =
+                    Arc::new(narrow.map_or_else(|| history::read(self, from, None, PIECE_BYTES), Ok)?);
+                cache.lock().keep(&piece);
+                piece
+            }
+        };
+        piece.batches(&self.engine, from, PIECE_BYTES, wants)
     }
 }
 
@@ -247,7 +264,7 @@ impl<'a> Found<'a> {
     async fn read(&mut self, after: i64, pace: &mut Pace<'_>) -> Result<End> {
         // Revision 1 is the empty store.
         let mut at = after.max(1);
-        for _ in 0..STEPS_MAX {
+        for step in 0..STEPS_MAX {
             let tail = &self.sources.tail;
             let turn = if pace.is_live && at >= tail.after() {
                 None
@@ -256,7 +273,7 @@ impl<'a> Found<'a> {
             } else {
                 break;
             };
-            match self.step(turn, move |found| found.add_batches(at)).await? {
+            match self.step(turn, move |found| found.add_batches(at, step == 0)).await? {
                 ControlFlow::Break(end) => return Ok(end),
                 ControlFlow::Continue(last) => at = last,
             }
@@ -272,8 +289,8 @@ impl<'a> Found<'a> {
 
     /// Adds the wanted changes of the next batches above `at`. Returns `Break` if the response ends within
     /// them, and otherwise `Continue` with the last revision read.
-    fn add_batches(&mut self, mut at: i64) -> Result<ControlFlow<End, i64>> {
-        for batch in self.sources.batches_after(at)? {
+    fn add_batches(&mut self, mut at: i64, tries_index: bool) -> Result<ControlFlow<End, i64>> {
+        for batch in self.sources.batches_after(at, &self.wants.keys, tries_index)? {
             if let Some(end) = self.add_batch(&batch, at)? {
                 return Ok(ControlFlow::Break(end));
             }
@@ -311,7 +328,7 @@ impl<'a> Found<'a> {
     /// Adds one page of a revision's changes, from `start` on. Returns the start of the next page; `None`
     /// after the last page.
     fn read_page(&mut self, revision: i64, start: PageStart) -> Result<Option<PageStart>> {
-        let batches = self.sources.batches_after(revision - 1)?;
+        let batches = self.sources.batches_after(revision - 1, &self.wants.keys, false)?;
         let batch =
             batches.first().ok_or_else(|| Error::Storage(format!("no history of revision {revision}")))?;
         if let Some(large) = batch.large.as_ref().filter(|large| large.revision == revision) {

@@ -62,6 +62,8 @@ pub struct WatchStream {
     catch_up_next: bool,
     /// Where the last read of the log ended.
     resume: Option<HistoryPoint>,
+    /// The number of pieces to read from the log before the index is tried again.
+    log_reads_left: usize,
     /// Progress was requested, and no leadership confirmation was started since.
     progress_asked: bool,
     /// When the next periodic progress notifications are due.
@@ -106,6 +108,7 @@ impl WatchStream {
             giving_large: None,
             catch_up_next: false,
             resume: None,
+            log_reads_left: 0,
             progress_asked: false,
             next_note,
             note_from: None,

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use crate::state::KeyChange;
 use crate::types::request::KeyValue;
 use crate::types::{Error, Held, Result};
-use crate::watch::history::Piece;
+use crate::watch::piece::Piece;
 use crate::watch::sources::{Sources, before};
 
 /// Number of changes whose previous values are prefetched after a page cache miss. The prefetch extends to

@@ -47,6 +47,7 @@ pub(crate) struct Cluster {
     pub(crate) compare_ms: u64,
     /// The interval of periodic progress notifications. Applies from a member's next start.
     pub(crate) progress_interval_ms: u64,
+    pub(crate) narrow_changes_max: usize,
     /// The safety checks for membership changes.
     pub(crate) rules: MemberRules,
     /// Whether members start as with `--force-new-cluster`.
@@ -107,6 +108,7 @@ impl Cluster {
             kept_log_bytes: 1 << 30,
             compare_ms: 0,
             progress_interval_ms: config().progress_interval_ms,
+            narrow_changes_max: config().narrow_changes_max,
             rules: MemberRules::default(),
             forces_new_cluster: false,
             options: small(),
@@ -134,6 +136,7 @@ impl Cluster {
             kept_log_bytes: self.kept_log_bytes,
             compare_ms: self.compare_ms,
             progress_interval_ms: self.progress_interval_ms,
+            narrow_changes_max: self.narrow_changes_max,
             election_ms,
             heartbeat_ms: config().heartbeat_ms.min(election_ms / 5),
             seed: self.starts,

@@ -39,6 +39,7 @@ pub(crate) fn config() -> StoreConfig {
         max_txn_ops: 128,
         max_request_bytes: 1_572_864,
         part_keys: 4,
+        narrow_changes_max: 4,
         quota_bytes: 0,
         kept_log_bytes: 1 << 30,
         clears_alarms: true,

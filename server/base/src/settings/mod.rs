@@ -23,6 +23,8 @@ use crate::util::clock;
 
 /// Maximum number of keys that one log entry deletes. Deleting that many takes a few milliseconds.
 const PART_KEYS: usize = 4096;
+/// Maximum number of changes that one step of a lagging watcher reads from the index. Finding that many takes about 0.1 ms.
+const NARROW_CHANGES_MAX: usize = 1024;
 
 /// The validated settings of a server.
 #[derive(Debug, Clone)]
@@ -59,6 +61,8 @@ pub struct Settings {
     pub max_request_bytes: usize,
     /// Maximum number of keys that one log entry deletes; a larger deletion is split.
     pub part_keys: usize,
+    /// As [`raft::StoreConfig::narrow_changes_max`].
+    pub narrow_changes_max: usize,
     /// Space that keys may use, bytes; below 0: no limit.
     pub quota_bytes: i64,
     /// Maximum bytes of the log that are retained only for unavailable members.
@@ -269,6 +273,7 @@ impl Settings {
             answer_bytes: config.answer_memory_bytes,
             release_memory: || {},
             part_keys: PART_KEYS,
+            narrow_changes_max: NARROW_CHANGES_MAX,
             quota_bytes,
             raft_groups: config.raft_groups,
             kept_log_bytes: config.kept_log_bytes,

@@ -251,6 +251,7 @@ fn reset_limits(settings: &mut Settings, defaults: &Settings) {
     settings.compare_ms = defaults.compare_ms;
     settings.scrub_interval = defaults.scrub_interval;
     settings.part_keys = defaults.part_keys;
+    settings.narrow_changes_max = defaults.narrow_changes_max;
     // The strict reconfiguration check would reject every change of members in the first seconds after the
     // restart, and most during a fault.
     settings.member_rules.strict = false;

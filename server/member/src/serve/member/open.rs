@@ -201,6 +201,7 @@ pub(super) async fn open_store(
         max_txn_ops: settings.max_txn_ops,
         max_request_bytes: settings.max_request_bytes,
         part_keys: settings.part_keys,
+        narrow_changes_max: settings.narrow_changes_max,
         quota_bytes: settings.quota_bytes,
         kept_log_bytes: settings.kept_log_bytes,
         compare_ms: settings.compare_ms,
