@@ -108,7 +108,7 @@ impl Dictionary {
         self.for_compression.get().or_else(build).map(|tables| &tables.prepared)
     }
 
-    pub(super) fn content(&self) -> &[u8] {
+    pub(super) fn content(&self) -> &Bytes {
         &self.content
     }
 
