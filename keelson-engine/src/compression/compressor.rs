@@ -66,7 +66,7 @@ pub struct CompressorStats {
     pub original_bytes: u64,
     /// Total size of the compressed values after compression, bytes.
     pub stored_bytes: u64,
-    /// The part of `original_bytes` that [`Compressor::prepare`] had compressed.
+    /// The part of `original_bytes` that came with a usable [`Prepared`] frame.
     pub prepared_bytes: u64,
 }
 

@@ -1,11 +1,11 @@
-//! Defines a value that was compressed ahead of its write, on any thread.
+//! Defines a value that was compressed ahead of its write: on any thread, or for an earlier write.
 
 use bytes::Bytes;
 
 use super::dictionary::DictionaryId;
 
-/// The result of [`super::Compressor::prepare`], for [`super::Compressor::compress_prepared`] of the same
-/// compressor.
+/// The result of [`super::Compressor::prepare`] or [`crate::Engine::value_with_frame`], for
+/// [`super::Compressor::compress_prepared`] of the same store's compressor.
 pub struct Prepared {
     /// Keeps the buffer alive, so that its address identifies the value.
     pub(super) value: Bytes,
@@ -15,6 +15,11 @@ pub struct Prepared {
 }
 
 impl Prepared {
+    /// Pairs `value` with the `frame` from which it was decompressed.
+    pub(crate) fn of_stored(value: Bytes, dictionary: DictionaryId, frame: Bytes) -> Self {
+        Prepared { value, dictionary, frame: Some(frame.into()) }
+    }
+
     /// Whether it was made from this very buffer. No bytes are compared, so a copy does not count.
     #[must_use]
     pub fn is_for(&self, value: &[u8]) -> bool {

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::Engine;
-use crate::compression::{Dictionary, DictionaryId, StoredValue};
+use crate::compression::{Dictionary, DictionaryId, Prepared, StoredValue};
 use crate::error::{Error, Result};
 use crate::types::{Compression, Value};
 
@@ -51,6 +51,18 @@ impl Engine {
     /// As [`Engine::value`].
     pub fn stored_value(&self, value: &Value) -> Result<Bytes> {
         self.damages.noted(self.values.stored(value))
+    }
+
+    /// Reads a value like [`Engine::value`], for writing it again. If it is compressed, its frame spares that
+    /// write the compression.
+    ///
+    /// # Errors
+    /// As [`Engine::value`].
+    pub fn value_with_frame(&self, value: &Value) -> Result<(Bytes, Option<Prepared>)> {
+        let stored = self.stored_value(value)?;
+        let Some(compression) = value.compression() else { return Ok((stored, None)) };
+        let original = self.noted(self.values.dictionaries.decompress(&stored, compression, &mut None))?;
+        Ok((original.clone(), Some(Prepared::of_stored(original, compression.dictionary(), stored))))
     }
 
     /// Reads many values like [`Engine::values`], but leaves decompression to [`Engine::append_value`].

@@ -11,6 +11,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use engine::KeyRange;
+use engine::compression::Prepared;
 
 use super::view::{Row, RowValue, View};
 use crate::types::Result;
@@ -158,6 +159,10 @@ impl<V: View> View for Layered<'_, V> {
 
     fn load(&self, value: &RowValue) -> Result<Bytes> {
         self.below.load(value)
+    }
+
+    fn load_with_frame(&self, value: &RowValue) -> Result<(Bytes, Option<Prepared>)> {
+        self.below.load_with_frame(value)
     }
 
     fn load_all(&self, rows: &[Row]) -> Result<Vec<Bytes>> {

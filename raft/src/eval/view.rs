@@ -4,6 +4,7 @@
 //! `overlay::Layered` puts changes that are not applied yet on top of another view.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use engine::compression::Prepared;
 use engine::{Direction, Engine, KeyMeta, KeyRange, Pin, PinTime, Space, Value};
 
 use crate::types::Result;
@@ -100,6 +101,11 @@ pub(crate) trait View {
     /// The bytes of a row's value; at most one read of the log.
     fn load(&self, value: &RowValue) -> Result<Bytes>;
 
+    /// As [`View::load`], with the value's zstd frame if the view has it.
+    fn load_with_frame(&self, value: &RowValue) -> Result<(Bytes, Option<Prepared>)> {
+        Ok((self.load(value)?, None))
+    }
+
     /// The values of rows, in their order. Those that lie close together are read at once.
     fn load_all(&self, rows: &[Row]) -> Result<Vec<Bytes>>;
 
@@ -192,6 +198,11 @@ impl View for EngineView<'_> {
             RowValue::Memory(bytes) => Ok(bytes.clone()),
             RowValue::Elsewhere { .. } => unreachable!("it is a row of another view"),
         }
+    }
+
+    fn load_with_frame(&self, value: &RowValue) -> Result<(Bytes, Option<Prepared>)> {
+        let RowValue::Stored(value) = value else { return Ok((self.load(value)?, None)) };
+        Ok(self.engine.value_with_frame(value)?)
     }
 
     fn load_all(&self, rows: &[Row]) -> Result<Vec<Bytes>> {

@@ -11,6 +11,7 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 use engine::KeyRange;
 use engine::batch::{Change, Op};
+use engine::compression::Prepared;
 
 use super::allowance::Allowance;
 use super::overlay::{Layered, Overlay};
@@ -34,6 +35,8 @@ pub(crate) struct Outcome {
     pub(crate) ops: Vec<Op>,
     /// The change of each op's key.
     pub(crate) rows: Vec<Changed>,
+    /// The stored frames of the values that puts keep (`ignore_value`), in order.
+    pub(crate) kept: Vec<Prepared>,
     /// The answer, as one of a transaction's operations would get it.
     pub(crate) answer: TxnOpAnswer,
 }
@@ -70,7 +73,7 @@ pub(crate) fn evaluate(view: &impl View, write: &Write, context: &Context<'_>) -
         Write::DeleteRange(delete) => TxnOpAnswer::DeleteRange(run.delete_range(delete)?),
         Write::Txn(txn) => return evaluate_txn(view, txn, context),
     };
-    Ok(Outcome { ops: run.ops, rows: run.rows, answer })
+    Ok(Outcome { ops: run.ops, rows: run.rows, kept: run.kept, answer })
 }
 
 fn evaluate_txn(view: &impl View, txn: &Txn, context: &Context<'_>) -> Result<Outcome> {
@@ -79,7 +82,7 @@ fn evaluate_txn(view: &impl View, txn: &Txn, context: &Context<'_>) -> Result<Ou
     let path = choose(view, txn)?;
     check_path(view, txn, &path, context)?;
     let answer = TxnOpAnswer::Txn(run.txn(txn, &path)?);
-    Ok(Outcome { ops: run.ops, rows: run.rows, answer })
+    Ok(Outcome { ops: run.ops, rows: run.rows, kept: run.kept, answer })
 }
 
 /// Evaluates a transaction that has no write in it.
@@ -211,6 +214,11 @@ impl<V: View> View for OfTxn<'_, V> {
         self.view.load(value)
     }
 
+    fn load_with_frame(&self, value: &RowValue) -> Result<(Bytes, Option<Prepared>)> {
+        spend(&self.left.bytes, value.len())?;
+        self.view.load_with_frame(value)
+    }
+
     fn load_all(&self, rows: &[Row]) -> Result<Vec<Bytes>> {
         spend(&self.left.bytes, rows.iter().map(|row| row.value.len()).sum())?;
         self.view.load_all(rows)
@@ -263,8 +271,13 @@ fn holds(view: &impl View, compare: &Compare) -> Result<bool> {
             target => relation_holds(compare.result, number_of(None, target)),
         });
     }
+    let is_equality = matches!(compare.result, CompareResult::Equal | CompareResult::NotEqual);
     for row in &rows {
         let ordering = match &compare.target {
+            // The index has the length, which decides most comparisons without the value.
+            CompareTarget::Value(want) if is_equality && row.value.len() != want.len() => {
+                row.value.len().cmp(&want.len())
+            }
             CompareTarget::Value(want) => view.load(&row.value)?.cmp(want),
             target => number_of(Some(row), target),
         };
@@ -343,6 +356,7 @@ struct Run<'a, V> {
     indexed: usize,
     ops: Vec<Op>,
     rows: Vec<Changed>,
+    kept: Vec<Prepared>,
     allowance: Allowance,
 }
 
@@ -350,7 +364,7 @@ impl<'a, V: View> Run<'a, V> {
     fn new(view: &'a V, context: &'a Context<'a>) -> Self {
         let allowance = Allowance::new(context.response_bytes_max);
         let (ops, rows) = (Vec::with_capacity(1), Vec::with_capacity(1));
-        Run { view, context, own: Overlay::default(), indexed: 0, ops, rows, allowance }
+        Run { view, context, own: Overlay::default(), indexed: 0, ops, rows, kept: Vec::new(), allowance }
     }
 
     /// The revision of its writes.
@@ -394,7 +408,11 @@ impl<'a, V: View> Run<'a, V> {
             answer.prev_kv = Some(self.view.pair(row)?);
         }
         let value = match &previous {
-            Some(row) if put.ignore_value => self.view.load(&row.value)?,
+            Some(row) if put.ignore_value => {
+                let (value, frame) = self.view.load_with_frame(&row.value)?;
+                self.kept.extend(frame);
+                value
+            }
             _ => put.value.clone(),
         };
         let (modified, old_value_bytes) = (self.own_revision(), previous.as_ref().map(|row| row.value.len()));

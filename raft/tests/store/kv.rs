@@ -268,6 +268,20 @@ async fn a_transaction_that_writes_does_not_read_for_long() {
         "nobody waits for one that only reads, and nothing was written"
     );
     assert_eq!(run(true, true).await, Ok(72), "keys are short");
+
+    let other = "w".repeat(value.len());
+    for (result, want, succeeds, why) in [
+        (Is::NotEqual, "w", Ok(true), "the lengths differ, so no value is read"),
+        (Is::Equal, "v", Ok(false), "a prefix is not equal"),
+        (Is::Equal, &other, Ok(false), "the first value differs"),
+        (Is::NotEqual, &other, Err(Error::TxnTooLarge), "the lengths are equal"),
+        (Is::Less, "w", Err(Error::TxnTooLarge), "lengths say nothing about the order"),
+    ] {
+        let mut each = compare("l", result, Of::Value(bytes(want)));
+        each.range_end = bytes("m");
+        let response = server.store.txn(txn(vec![each], vec![TxnOp::Put(put("k", "v"))], vec![])).await;
+        assert_eq!(response.map(|at| at.answer.succeeded), succeeds, "{why}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use engine::Space;
 use futures_util::future::{join, join_all};
 use raft::policy::Client;
-use raft::request::{CompareResult, CompareTarget, TxnOp};
+use raft::request::{CompareResult, CompareTarget, Put, TxnOp};
 use raft::{Division, Spawner, Store, WatchCreate};
 use tokio::sync::watch;
 
@@ -110,6 +110,26 @@ async fn the_frame_of_a_branch_that_does_not_run_is_neither_stored_nor_counted()
         (after.original_bytes, after.prepared_bytes),
         (before.original_bytes + 7000, before.prepared_bytes)
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kept_value_is_compressed_again_only_for_another_dictionary() {
+    let (cluster, _) = sharded(Cluster::new(1)).await;
+    let store = cluster.store(1);
+    write(cluster.server(1), "b").await;
+    let keep = |key| TxnOp::Put(Put { ignore_value: true, ..put(key, "") });
+    // `b/000` is older than the dictionary.
+    let ops = vec![keep("b/050"), TxnOp::Put(put("b/new", &pod(1))), keep("b/000"), keep("b/051")];
+    let before = store.compression_stats();
+    store.txn(txn(vec![], ops, vec![])).await.unwrap();
+    let after = store.compression_stats();
+    assert_eq!(
+        (after.original_bytes, after.prepared_bytes),
+        (before.original_bytes + 7000 + 3 * 700, before.prepared_bytes + 7000 + 2 * 700)
+    );
+    for (key, want) in [("b/050", value(50)), ("b/new", pod(1)), ("b/000", value(0)), ("b/051", value(51))] {
+        assert_eq!(cluster.server(1).get(key, 0).await.unwrap().value, want, "{key}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -213,7 +213,8 @@ impl GroupEvaluator {
         frames: Frames,
         reply: Reply,
     ) {
-        let Outcome { ops, rows, answer } = outcome;
+        let Outcome { ops, rows, kept, answer } = outcome;
+        let frames = frames.with_kept(kept);
         self.io.compression.encode(&mut batch.encoder, &ops, frames, self.io.applied.auth(), Some(caller));
         for (op, Changed { row, .. }) in ops.iter().zip(rows) {
             self.pending.put(self.order.seq + 1, &op.key, row);

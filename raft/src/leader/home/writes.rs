@@ -64,7 +64,8 @@ impl HomeEvaluator {
                 self.revision.cast_unsigned() + 1,
             )?;
         }
-        let Outcome { ops, rows, answer: response } = outcome;
+        let Outcome { ops, rows, kept, answer: response } = outcome;
+        let frames = frames.with_kept(kept);
         self.revision += 1;
         self.io.compression.encode(&mut batch.encoder, &ops, frames, self.io.applied.auth(), Some(caller));
         for ((op, Changed { row, .. }), sub) in ops.into_iter().zip(rows).zip(0..) {
