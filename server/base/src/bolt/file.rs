@@ -1,7 +1,7 @@
 //! Assembles a bbolt file: the meta pages, one large bucket that is streamed leaf by leaf, and small buckets
 //! that are built in memory.
 
-use super::layout::{fill, write_items};
+use super::layout::{fill, write_item_heads};
 use super::{HEAD_BYTES, KEY_BYTES_MAX, Kind, Layout, PAGE_BYTES, Plan, head};
 
 /// The magic number of a meta page.
@@ -53,12 +53,7 @@ impl Database {
             let mut plan = Plan::default();
             items.iter().for_each(|(key, value)| plan.add(key, value.len()));
             let tree = plan.place(next);
-            let (mut page, mut rest) = (next, &items[..]);
-            for leaf in 0..tree.leaves() {
-                let (of_leaf, behind) = rest.split_at(tree.items(leaf));
-                page = tree.write_leaf(leaf, page, of_leaf, &mut tail);
-                rest = behind;
-            }
+            tree.write_leaves(&items, &mut tail);
             tree.write_branches(&mut tail);
             roots.push((name, tree.root()));
             next = tree.end();
@@ -68,7 +63,8 @@ impl Database {
             roots.iter().map(|(name, root)| (*name, bucket(*root))).collect();
         let begin = tail.len();
         tail.extend_from_slice(&head(next, Kind::Leaf, buckets.len(), 0));
-        write_items(buckets.iter().map(|(name, value)| (IS_BUCKET, name.as_bytes(), &value[..])), &mut tail);
+        write_item_heads(IS_BUCKET, buckets.iter().map(|(name, value)| (name.len(), value.len())), &mut tail);
+        tail.extend(buckets.iter().flat_map(|(name, value)| name.as_bytes().iter().chain(value)));
         fill(begin, 1, &mut tail);
         let pages = next + 1;
         let mut front = Vec::with_capacity(3 * PAGE_BYTES);

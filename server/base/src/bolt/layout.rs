@@ -5,10 +5,16 @@
 //! * Every branch has at least two children; it takes overflow pages if their keys need them. bbolt panics
 //!   when it rebalances below a branch with one child. The minimum of two also makes each level at most half
 //!   as wide as the one below, so the tree ends in one root.
+//! * Every leaf but the last is at most an eighth padding.
+
+use std::convert::Infallible;
 
 use super::{HEAD_BYTES, ITEM_BYTES, Kind, PAGE_BYTES, head};
 
 const BRANCH_CHILDREN_MIN: usize = 2;
+/// A leaf takes overflow pages for further items while more than one in this many of its bytes would be padding.
+/// So it has at most this many pages, apart from those of its last item.
+const PADDING_PART: usize = 8;
 
 /// Groups the items of a tree into leaves, given their keys and value lengths.
 #[derive(Debug, Clone, Default)]
@@ -32,17 +38,17 @@ impl Plan {
     /// Adds the next item. Keys must ascend.
     pub fn add(&mut self, key: &[u8], value_len: usize) {
         let len = ITEM_BYTES + key.len() + value_len;
-        if let Some(leaf) = self.leaves.last_mut()
-            && self.filled + len <= PAGE_BYTES
-        {
-            leaf.items += 1;
-            self.filled += len;
-            return;
+        let bytes = self.filled.next_multiple_of(PAGE_BYTES);
+        let padding = bytes - self.filled;
+        if len > padding && padding * PADDING_PART <= bytes {
+            self.filled = HEAD_BYTES;
+            self.keys.extend_from_slice(key);
+            self.leaves.push(Leaf { key_end: self.keys.len(), items: 0, pages: 0 });
         }
-        self.filled = HEAD_BYTES + len;
-        self.keys.extend_from_slice(key);
-        let pages = u32::try_from(self.filled.div_ceil(PAGE_BYTES)).expect("an item of less than 16 TiB");
-        self.leaves.push(Leaf { key_end: self.keys.len(), items: 1, pages });
+        self.filled += len;
+        let leaf = self.leaves.last_mut().expect("the first item starts a leaf");
+        leaf.items += 1;
+        leaf.pages = u32::try_from(self.filled.div_ceil(PAGE_BYTES)).expect("an item of less than 16 TiB");
     }
 
     /// Assigns page numbers, starting at `first`.
@@ -97,6 +103,16 @@ impl Layout {
         usize::from(self.plan.leaves[leaf].items)
     }
 
+    /// The length of a leaf with its overflow pages, bytes.
+    pub fn bytes(&self, leaf: usize) -> usize {
+        self.plan.leaves[leaf].pages as usize * PAGE_BYTES
+    }
+
+    /// The number of the page that follows a leaf which starts at `page`.
+    pub fn page_after(&self, leaf: usize, page: u64) -> u64 {
+        page + u64::from(self.plan.leaves[leaf].pages)
+    }
+
     /// The page number after the tree's last page.
     pub(crate) fn end(&self) -> u64 {
         self.leaves_end() + self.branches.iter().flatten().map(|branch| branch.pages as u64).sum::<u64>()
@@ -107,18 +123,45 @@ impl Layout {
         self.branches.last().map_or(self.first, |top| self.end() - top[0].pages as u64)
     }
 
-    /// Appends leaf `at`, which starts at page `page`. Returns the next page number.
+    /// Appends leaf `at`, which starts at page `page`. `lens` has the lengths of each item's key and value, and
+    /// `put_items` appends those keys and values in turn.
+    ///
+    /// # Errors
+    /// That of `put_items`.
     ///
     /// # Panics
     /// If the items are not those that were planned.
-    pub fn write_leaf(&self, at: usize, page: u64, items: &[(Vec<u8>, Vec<u8>)], out: &mut Vec<u8>) -> u64 {
-        let Leaf { items: count, pages, .. } = self.plan.leaves[at];
-        assert_eq!(items.len(), usize::from(count), "another number of items than planned");
+    pub fn write_leaf<E>(
+        &self,
+        (at, page): (usize, u64),
+        lens: impl ExactSizeIterator<Item = (usize, usize)>,
+        put_items: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), E> {
+        let Leaf { items, pages, .. } = self.plan.leaves[at];
+        assert_eq!(lens.len(), usize::from(items), "another number of items than planned");
         let begin = out.len();
-        out.extend_from_slice(&head(page, Kind::Leaf, items.len(), pages as usize - 1));
-        write_items(items.iter().map(|(key, value)| (0, &key[..], &value[..])), out);
+        out.extend_from_slice(&head(page, Kind::Leaf, lens.len(), pages as usize - 1));
+        let bytes = write_item_heads(0, lens, out);
+        put_items(out)?;
+        assert_eq!(out.len() - begin, HEAD_BYTES + bytes, "bytes that were written and announced");
         fill(begin, pages as usize, out);
-        page + u64::from(pages)
+        Ok(())
+    }
+
+    /// Appends all leaves, whose `items` are in memory.
+    pub(super) fn write_leaves(&self, mut items: &[(Vec<u8>, Vec<u8>)], out: &mut Vec<u8>) {
+        let mut page = self.first;
+        for leaf in 0..self.leaves() {
+            let own = items.split_off(..self.items(leaf)).expect("as many items as planned");
+            let lens = own.iter().map(|(key, value)| (key.len(), value.len()));
+            let put_items = |out: &mut Vec<u8>| {
+                own.iter().flat_map(|(key, value)| [key, value]).for_each(|part| out.extend_from_slice(part));
+                Ok::<_, Infallible>(())
+            };
+            let Ok(()) = self.write_leaf((leaf, page), lens, put_items, out);
+            page = self.page_after(leaf, page);
+        }
     }
 
     /// Appends all branch pages.
@@ -198,23 +241,20 @@ impl Layout {
     }
 }
 
-/// Writes the items of a leaf: flags, key and value of each.
-pub(super) fn write_items<'a>(
-    items: impl ExactSizeIterator<Item = (u32, &'a [u8], &'a [u8])> + Clone,
+/// Writes the headers of a leaf's items, from the lengths of their keys and values. Returns the length of those
+/// headers, keys and values.
+pub(super) fn write_item_heads(
+    flags: u32,
+    lens: impl ExactSizeIterator<Item = (usize, usize)>,
     out: &mut Vec<u8>,
-) {
-    let mut at = items.len() * ITEM_BYTES;
-    for (n, (flags, key, value)) in items.clone().enumerate() {
-        out.extend_from_slice(&flags.to_le_bytes());
-        out.extend_from_slice(&offset(at - n * ITEM_BYTES));
-        out.extend_from_slice(&offset(key.len()));
-        out.extend_from_slice(&offset(value.len()));
-        at += key.len() + value.len();
+) -> usize {
+    let mut at = lens.len() * ITEM_BYTES;
+    for (n, (key, value)) in lens.enumerate() {
+        let head = [flags.to_le_bytes(), offset(at - n * ITEM_BYTES), offset(key), offset(value)];
+        out.extend_from_slice(head.as_flattened());
+        at += key + value;
     }
-    for (_, key, value) in items {
-        out.extend_from_slice(key);
-        out.extend_from_slice(value);
-    }
+    at
 }
 
 /// Pads the bytes written since `begin` with zeros to `pages` whole pages.

@@ -4,8 +4,8 @@
 //! written: [`Plan`] collects the length of each item, and [`Layout`] assigns the page numbers.
 //!
 //! LAYOUT (4 KiB pages, little-endian): two copies of `meta`, an empty free list, the planned tree, the trees
-//! of the other buckets, and the root leaf that lists all buckets. An item longer than a page gets its own
-//! leaf with overflow pages. A branch with long keys overflows too.
+//! of the other buckets, and the root leaf that lists all buckets. A leaf with long items has overflow
+//! pages, and so has a branch with long keys.
 //!
 //! SOURCE: go.etcd.io/bbolt, internal/common (page.go, meta.go, bucket.go), version 2 of the format.
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::file::fnv;
-use super::{Bucket, Database, KEY_BYTES_MAX, PAGE_BYTES, Plan};
+use super::{Bucket, Database, HEAD_BYTES, ITEM_BYTES, KEY_BYTES_MAX, PAGE_BYTES, Plan};
 
 type Items = Vec<(Vec<u8>, Vec<u8>)>;
 
@@ -19,6 +19,12 @@ fn items(sizes: impl IntoIterator<Item = (usize, usize)>) -> Items {
     (0..).zip(sizes).map(item).collect()
 }
 
+/// `count` items that each fill a leaf.
+fn full_leaves(key_len: usize, count: usize) -> Items {
+    let used = HEAD_BYTES + ITEM_BYTES + key_len;
+    items(vec![(key_len, used.next_multiple_of(PAGE_BYTES) - used); count])
+}
+
 fn write(large: &Items, small: &Items) -> Vec<u8> {
     let mut plan = Plan::default();
     large.iter().for_each(|(key, value)| plan.add(key, value.len()));
@@ -26,12 +32,7 @@ fn write(large: &Items, small: &Items) -> Vec<u8> {
         vec![Bucket { name: "aside", items: small.clone() }, Bucket { name: "z", items: Vec::new() }];
     let file = Database::new("large", plan, others);
     let mut bytes = file.head;
-    let (mut page, mut rest) = (file.large.first(), &large[..]);
-    for leaf in 0..file.large.leaves() {
-        let (of_leaf, behind) = rest.split_at(file.large.items(leaf));
-        page = file.large.write_leaf(leaf, page, of_leaf, &mut bytes);
-        rest = behind;
-    }
+    file.large.write_leaves(large, &mut bytes);
     bytes.extend_from_slice(&file.tail);
     assert_eq!(bytes.len() as u64, file.len, "the announced length");
     bytes
@@ -138,7 +139,7 @@ fn every_count_of_leaves_gives_a_valid_tree() {
         (KEY_BYTES_MAX, 10),
     ] {
         for leaves in 0..=leaves_max {
-            let items = items(vec![(key_len, 2100); leaves]);
+            let items = full_leaves(key_len, leaves);
             check(&items, &items);
         }
     }
@@ -146,7 +147,22 @@ fn every_count_of_leaves_gives_a_valid_tree() {
 
 #[test]
 fn a_leftover_child_in_the_second_row_of_branches() {
-    assert_eq!(check(&items(vec![(17, 2100); 123 * 123 + 1]), &Vec::new()), 4);
+    assert_eq!(check(&full_leaves(17, 123 * 123 + 1), &Vec::new()), 4);
+}
+
+#[test]
+fn leaves_are_short_and_have_little_padding() {
+    for (value_len, want, why) in [
+        (100, (30, 1), "short items fill one page"),
+        (2100, (7, 4), "a page would be half empty"),
+        (4096, (7, 8), "so would the second page"),
+        (100_000, (1, 25), "a long item leaves little of its pages"),
+    ] {
+        let mut plan = Plan::default();
+        (0..100).for_each(|n| plan.add(&[n; 17], value_len));
+        let layout = plan.place(0);
+        assert_eq!((layout.items(0), layout.bytes(0) / PAGE_BYTES), want, "{why}");
+    }
 }
 
 #[test]

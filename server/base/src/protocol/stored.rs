@@ -25,6 +25,11 @@ pub struct StoredLease {
     pub remaining_ttl: i64,
 }
 
+/// The length of the key that [`put_stored_key`] appends.
+pub fn stored_key_len(deleted: bool) -> usize {
+    17 + usize::from(deleted)
+}
+
 /// Appends the key under which etcd stores a change: its revision, and a marker if it is a deletion.
 pub fn put_stored_key(revision: Revision, deleted: bool, buffer: &mut Vec<u8>) {
     buffer.extend_from_slice(&revision.main.to_be_bytes());

@@ -1,11 +1,13 @@
-//! Generates the bbolt file of a snapshot as a stream of messages, followed by its checksum. Computing the
-//! checksum is most of the work.
+//! Generates the bbolt file of a snapshot as a stream of messages, followed by its checksum.
+//!
+//! The leaves are made in chunks, on any thread. Values are decompressed straight into their pages.
 
-use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::Revision;
-use raft::{HistoryRead, StoredRow, StoredRows, WholeRead};
+use raft::{HistoryRead, StoredRows, WholeRead};
 use ring::digest::{self, SHA256};
 use tokio::sync::mpsc;
 
@@ -13,22 +15,23 @@ use super::super::read_ahead::ReadAhead;
 use super::super::rows;
 use super::buckets;
 use crate::api::stalled::send_unless_stalled;
-use crate::bolt::{Database, KEY_BYTES_MAX, Plan};
+use crate::bolt::{Database, KEY_BYTES_MAX, Layout, Plan};
 use crate::protocol::pb::etcdserverpb::SnapshotResponse;
-use crate::protocol::stored::put_stored_key;
+use crate::protocol::stored::{put_stored_key, stored_key_len};
 use crate::protocol::version;
 
-/// Maximum bytes of the snapshot file in one message.
-const BLOB_BYTES: usize = 64 * 1024;
+/// Maximum bytes of the snapshot file in one message, and in a chunk of several leaves. Each may cost the wake-up
+/// of another thread.
+const BLOB_BYTES: usize = 256 * 1024;
 
 /// An item on the snapshot's channel: the next message, `None` after the last message, or an error.
 pub(super) type Answer = raft::Result<Option<SnapshotResponse>>;
 
-/// The bbolt key and value under which etcd stores one change.
-type Item = (Vec<u8>, Vec<u8>);
+/// The result of [`HistoryRead::next_stored`].
+type Changes = (StoredRows, Vec<(Revision, bool)>);
 
-/// The read-ahead jobs that decompress changes and encode them as bbolt items.
-type Ahead = ReadAhead<raft::Result<Vec<Item>>>;
+/// The read-ahead jobs that encode chunks.
+type Ahead = ReadAhead<raft::Result<Bytes>>;
 
 /// Streams a snapshot of `whole` until it is complete or the client disconnects or stalls. The channel
 /// applies backpressure.
@@ -50,17 +53,19 @@ pub(super) async fn make(whole: WholeRead, ahead: Ahead, answers: mpsc::Sender<A
 
 /// The state of a snapshot file that is being generated.
 struct Making {
-    file: Database,
+    layout: Arc<Layout>,
+    /// The pages after the last leaf.
+    tail: Vec<u8>,
     history: HistoryRead,
-    is_read: bool,
     ahead: Ahead,
     /// Number of bytes of the snapshot file that remain to be sent.
     left: u64,
     /// Bytes that were generated but not yet sent.
     ready: Bytes,
-    /// Encoded changes that have not been written to a leaf yet.
-    changes: VecDeque<Item>,
-    /// The index of the next leaf to write. `page` is its page number.
+    /// The changes that were read last. The last `unused` of them are in no chunk yet.
+    changes: Option<Arc<Changes>>,
+    unused: usize,
+    /// The index of the first leaf that is in no chunk yet. `page` is its page number.
     leaf: usize,
     page: u64,
     /// Checksum of the bytes sent so far; `None` once the checksum itself has been sent.
@@ -90,14 +95,15 @@ impl Making {
         let file = Database::new("key", plan, buckets);
         Ok(Making {
             left: file.len,
-            ready: Bytes::copy_from_slice(&file.head),
+            ready: file.head.into(),
             page: file.large.first(),
             leaf: 0,
-            file,
+            layout: Arc::new(file.large),
+            tail: file.tail,
             history: whole.history,
-            is_read: false,
             ahead,
-            changes: VecDeque::new(),
+            changes: None,
+            unused: 0,
             sum: Some(digest::Context::new(&SHA256)),
         })
     }
@@ -114,14 +120,8 @@ impl Making {
             // The checksum is a separate, final message.
             return Ok(self.sum.take().map(|sum| answer(0, sum.finish().as_ref().to_vec().into())));
         }
-        if self.ready.len() < BLOB_BYTES {
-            // With room for the leaf that crosses the end of the blob.
-            let mut ready = Vec::with_capacity(BLOB_BYTES + BLOB_BYTES / 2);
-            ready.extend_from_slice(&self.ready);
-            while ready.len() < BLOB_BYTES && (ready.len() as u64) < self.left {
-                self.prepare(&mut ready).await?;
-            }
-            self.ready = ready.into();
+        if self.ready.is_empty() {
+            self.ready = self.next_pages().await?;
         }
         let blob = self.ready.split_to(BLOB_BYTES.min(self.ready.len()));
         self.left -= blob.len() as u64;
@@ -131,45 +131,82 @@ impl Making {
         Ok(Some(answer(self.left, blob)))
     }
 
-    /// Appends the next part of the file: one leaf, or everything after the last leaf.
-    async fn prepare(&mut self, out: &mut Vec<u8>) -> raft::Result<()> {
-        if self.leaf == self.file.large.leaves() {
-            out.extend_from_slice(&std::mem::take(&mut self.file.tail));
-            return Ok(());
+    /// The next chunk, or everything after the last leaf.
+    async fn next_pages(&mut self) -> raft::Result<Bytes> {
+        while self.leaf < self.layout.leaves() && self.ahead.has_room() {
+            let chunk = self.read_chunk().await?;
+            // A copy costs less than a handover to another core.
+            if self.ahead.is_empty() && !chunk.changes.iter().any(|changes| changes.0.is_compressed()) {
+                return chunk.encode();
+            }
+            self.ahead.push(chunk.bytes, move || chunk.encode());
         }
-        let count = self.file.large.items(self.leaf);
-        while self.changes.len() < count {
-            self.read_changes().await?;
-        }
-        let items: Vec<_> = self.changes.drain(..count).collect();
-        self.page = self.file.large.write_leaf(self.leaf, self.page, &items, out);
-        self.leaf += 1;
-        Ok(())
-    }
-
-    /// Fills the read-ahead queue from the history, runs at most one job, and appends the oldest job's result
-    /// to `changes` if it is ready.
-    async fn read_changes(&mut self) -> raft::Result<()> {
-        while !self.is_read && self.ahead.has_room() {
-            match self.history.next_stored().await? {
-                Some((stored, revisions)) => {
-                    let bytes = stored.rows().iter().map(|row| rows::pair_len(&row.size)).sum();
-                    self.ahead.push(bytes, move || items(&stored, &revisions));
-                }
-                None => self.is_read = true,
+        while !self.ahead.is_empty() {
+            if let Some(chunk) = self.ahead.step() {
+                return chunk;
             }
         }
-        assert!(!self.ahead.is_empty(), "fewer changes than were measured");
-        self.changes.extend(self.ahead.step().transpose()?.into_iter().flatten());
-        Ok(())
+        assert_eq!(self.tail.len() as u64, self.left, "bytes after the last leaf");
+        Ok(std::mem::take(&mut self.tail).into())
+    }
+
+    /// Reads the changes of the next leaves.
+    async fn read_chunk(&mut self) -> raft::Result<Chunk> {
+        let (layout, first, page) = (Arc::clone(&self.layout), self.leaf, self.page);
+        let (mut bytes, mut items) = (0, 0);
+        while self.leaf < layout.leaves() && (bytes == 0 || bytes + layout.bytes(self.leaf) <= BLOB_BYTES) {
+            bytes += layout.bytes(self.leaf);
+            items += layout.items(self.leaf);
+            self.page = layout.page_after(self.leaf, self.page);
+            self.leaf += 1;
+        }
+        let mut changes = Vec::from_iter(self.changes.take());
+        let skipped = changes.first().map_or(0, |changes| changes.1.len() - self.unused);
+        while self.unused < items {
+            let next = self.history.next_stored().await?.expect("as many changes as were measured");
+            self.unused += next.1.len();
+            changes.push(Arc::new(next));
+        }
+        (self.changes, self.unused) = (changes.last().cloned(), self.unused - items);
+        Ok(Chunk { layout, leaves: first..self.leaf, page, bytes, changes, skipped })
     }
 }
 
-fn items(stored: &StoredRows, revisions: &[(Revision, bool)]) -> raft::Result<Vec<Item>> {
-    let item = |(row, &(revision, deleted)): (&StoredRow, &(Revision, bool))| {
-        let (mut key, mut pair) = (Vec::with_capacity(18), Vec::with_capacity(rows::pair_len(&row.size)));
-        put_stored_key(revision, deleted, &mut key);
-        rows::put_row(stored, row, &mut pair).map(|()| (key, pair))
-    };
-    stored.rows().iter().zip(revisions).map(item).collect()
+/// Consecutive leaves that were read, but not yet encoded.
+struct Chunk {
+    layout: Arc<Layout>,
+    leaves: Range<usize>,
+    /// The page number of the first leaf.
+    page: u64,
+    bytes: usize,
+    /// The leaves' changes, after `skipped` others.
+    changes: Vec<Arc<Changes>>,
+    skipped: usize,
+}
+
+impl Chunk {
+    fn encode(&self) -> raft::Result<Bytes> {
+        let all = self.changes.iter().flat_map(|changes| {
+            let (stored, revisions) = &**changes;
+            stored.rows().iter().zip(revisions).map(move |(row, &at)| (stored, row, at))
+        });
+        let (mut rest, mut items) = (all.skip(self.skipped), Vec::new());
+        let (mut out, mut page) = (Vec::with_capacity(self.bytes), self.page);
+        for leaf in self.leaves.clone() {
+            items.clear();
+            items.extend(rest.by_ref().take(self.layout.items(leaf)));
+            let lens = items
+                .iter()
+                .map(|&(_, row, (_, deleted))| (stored_key_len(deleted), rows::pair_len(&row.size)));
+            let put_items = |out: &mut Vec<u8>| {
+                items.iter().try_for_each(|&(stored, row, (revision, deleted))| {
+                    put_stored_key(revision, deleted, out);
+                    rows::put_row(stored, row, out)
+                })
+            };
+            self.layout.write_leaf((leaf, page), lens, put_items, &mut out)?;
+            page = self.layout.page_after(leaf, page);
+        }
+        Ok(out.into())
+    }
 }

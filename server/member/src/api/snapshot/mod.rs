@@ -4,7 +4,7 @@
 //! etcd and its tools can read it: `etcdctl snapshot save`, `etcdutl snapshot status` and `restore`. It is
 //! built from a consistent view while the member serves. A first pass reads the length of every change from
 //! the index, to lay out the pages. A second reads the values at the client's pace ([`making`]). Memory holds
-//! a few values, and 30 bytes per 4 KiB of the file. For a large store, the index sorted by revision spills
+//! a few chunks, and up to 30 bytes per 4 KiB of the file. For a large store, the index sorted by revision spills
 //! to disk.
 //!
 //! The view's files are retained until the client has finished or disconnected.
@@ -34,7 +34,7 @@ use crate::protocol::{members, version};
 use making::{Answer, make};
 
 /// Maximum number of messages queued for the client.
-const WAITING_MAX: usize = 8;
+const WAITING_MAX: usize = 2;
 
 /// The messages of a snapshot.
 pub(super) type Blobs = BoxStream<'static, Result<SnapshotResponse, Status>>;
