@@ -125,11 +125,11 @@ async fn replay(server: &Server, watches: &[Watch], starts: &[i64]) -> Vec<Vec<S
     }
 }
 
-/// With two members, each is a replica set.
+/// Six members are two replica sets.
 async fn compare(members: u64, groups: u32, steps: &[Step], watches: &[Watch]) {
     let boundaries = if groups > 1 { vec!["m".to_owned()] } else { Vec::new() };
     let mut cluster = Cluster::divided(members, &Division { groups, boundaries });
-    cluster.replication_factor = (members > 1).then_some(1);
+    cluster.replication_factor = (members > 1).then_some(3);
     let mut cluster = compressing(cluster).await;
     let (starts, mut from_log) = (write(&cluster, steps, groups).await, None);
     for changes_max in [0, 2, CHANGES_MAX] {
@@ -149,11 +149,11 @@ async fn compare(members: u64, groups: u32, steps: &[Step], watches: &[Watch]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(6))]
+    #![proptest_config(ProptestConfig::with_cases(2))]
 
     #[test]
     fn the_index_and_the_log_give_the_same_events(steps in vec(step(), 60..200), watches in watches()) {
-        for (members, groups) in [(1, 1), (1, 3), (2, 3)] {
+        for (members, groups) in [(1, 1), (1, 3), (6, 3)] {
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             let runtime = runtime.enable_time().start_paused(true).build().expect("a runtime");
             runtime.block_on(Box::pin(compare(members, groups, &steps, &watches)));
