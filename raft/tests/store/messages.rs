@@ -23,7 +23,7 @@ async fn start() -> (Cluster, u64, [u64; 2]) {
     (cluster, leader, followers)
 }
 
-/// The messages of all members for each of 50 requests, rounded down: heartbeats add a few.
+/// The messages of all members for each of 50 requests, rounded down: heartbeats add a few percent.
 async fn messages_each(cluster: &Cluster, request: impl AsyncFn()) -> u64 {
     let count = || -> u64 {
         let sent = (1..=3).map(|id| cluster.store(id).peer_messages());
@@ -32,8 +32,7 @@ async fn messages_each(cluster: &Cluster, request: impl AsyncFn()) -> u64 {
     let before = count();
     for _ in 0..50 {
         request().await;
-        // Entries that are this far apart are not batched.
-        sleep(Duration::from_millis(5)).await;
+        sleep(GAP).await;
     }
     (count() - before) / 50
 }
@@ -106,51 +105,6 @@ async fn no_request_at_a_follower_waits_for_a_delayed_notice() {
         assert_eq!(events(&next(&mut stream).await), [format!("put a=x@{revision}")]);
         assert_eq!(began.elapsed(), Duration::ZERO, "the event of revision {revision}");
         sleep(GAP).await;
-    }
-}
-
-/// A cluster after frequent writes, its leader, and its near and its far follower. A round trip to the far one takes [`GAP`].
-async fn start_with_trailing_follower() -> (Cluster, u64, [u64; 2]) {
-    let (cluster, leader, followers) = start().await;
-    cluster.network.delay(followers[1], GAP / 2);
-    appends_of_writes(&cluster, leader).await;
-    (cluster, leader, followers)
-}
-
-/// Makes 60 writes, none of which waits. Returns the number of append requests.
-async fn appends_of_writes(cluster: &Cluster, leader: u64) -> u64 {
-    let before = cluster.store(leader).peer_messages().data;
-    for _ in 0..60 {
-        let began = Instant::now();
-        cluster.server(leader).put("a", "v").await;
-        assert_eq!(began.elapsed(), Duration::ZERO);
-        sleep(GAP).await;
-    }
-    cluster.store(leader).peer_messages().data - before
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_trailing_follower_gets_batches_unless_it_has_clients() {
-    let (cluster, leader, [_, far]) = start_with_trailing_follower().await;
-    assert_eq!(appends_of_writes(&cluster, leader).await, 60 + 20, "three entries in each");
-    sleep(Duration::from_millis(10)).await;
-    assert_eq!(cluster.store(far).revision(), 121, "the delay is bounded");
-
-    let revision = write_often(&cluster, leader).await;
-    let began = Instant::now();
-    assert_eq!(cluster.server(far).get("a", 0).await.expect("it exists").mod_revision, revision);
-    assert_eq!(began.elapsed(), GAP, "the entries travel with the read index");
-    assert_eq!(appends_of_writes(&cluster, leader).await, 60 + 60, "it has a client");
-}
-
-#[tokio::test(start_paused = true)]
-async fn only_one_write_waits_for_a_batch_when_the_faster_follower_stalls() {
-    let (cluster, leader, [near, _]) = start_with_trailing_follower().await;
-    cluster.network.hold(near, leader, true);
-    for allowed in [Duration::from_millis(10) + GAP, GAP, GAP, GAP] {
-        let began = Instant::now();
-        cluster.server(leader).put("a", "v").await;
-        assert!(began.elapsed() <= allowed, "{:?}, not {allowed:?}", began.elapsed());
     }
 }
 

@@ -7,7 +7,7 @@
 //!   ([`LogReads`]).
 //! * `machine`: openraft's state machines. `snapshots`: the positions that stand for raft snapshots. `memberships`: raft's
 //!   membership of each group, as applied. `deletion_start`: the state that peers copy during a large deletion.
-//! * `wire`, `network`: the encoding and the sending of openraft's messages. `delays`: which of them may wait.
+//! * `wire`, `network`: the encoding and the sending of openraft's messages. `notices`: when commit notices are sent.
 //!   `reversions`: followers that lost entries. `leading`: which heartbeats are repeated.
 //! * `group`: one running group. `group_set`: all groups of a member. `confirm`: read index, one round for all waiting reads.
 //! * `replay`: what a member applies before raft starts. `startup`: the order in which groups are opened. `births`: groups that are
@@ -18,7 +18,6 @@
 mod births;
 mod clock;
 mod confirm;
-mod delays;
 mod deletion_start;
 mod discarded;
 mod formats;
@@ -34,6 +33,7 @@ mod machine;
 mod majority;
 mod memberships;
 mod network;
+mod notices;
 mod records;
 mod replay;
 mod response_times;
@@ -46,7 +46,6 @@ mod watch;
 mod wire;
 
 pub use confirm::{Confirmation, Confirmer};
-pub use delays::Awaited;
 pub use deletion_start::DeletionStart;
 pub use group::{
     Configuration, Group, Progress, Proposed, RaftService, Retention, Standing, Starter, lacks,
@@ -59,6 +58,7 @@ pub use log_store::{Committer, LogRead, LogReads};
 pub use machine::{Outputs, Publisher};
 pub use majority::Majority;
 pub use memberships::Memberships;
+pub use notices::Awaited;
 pub use records::{EntryKind, Voters, abstention, vote_record, vote_term};
 pub use startup::{Startup, start_groups};
 pub use types::{StoredState, founding};

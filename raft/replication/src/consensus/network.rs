@@ -4,10 +4,9 @@
 //! which bounds the memory that a slow follower holds on this member. Responses are returned in request order. When a
 //! connection closes, all pending requests of its session fail.
 //!
-//! COMMIT NOTICES are requests without entries. One is held until it is due (see `delays`), and dropped if another request comes first.
+//! COMMIT NOTICES are requests without entries. One is held until it is due (see `notices`), and dropped if another request comes first.
 //! It gets no response, and a group other than home sends none: its entries are applied by a cut, and the home
-//! leader gets a report. The entries for a trailing follower are held too, and later requests are merged into them. openraft matches
-//! responses by log id, not by count.
+//! leader gets a report. openraft matches responses by log id, not by count.
 //!
 //! HEARTBEATS. openraft sends the next one only after the response to the last. While that is late, the heartbeat is repeated, so that the
 //! follower starts no election, unless this member has paused its heartbeats or no longer leads (see `leading`).
@@ -40,9 +39,9 @@ use openraft::{EmptyNode, Vote};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::clock::{Clock, SLOWDOWN_MAX};
-use super::delays::{Awaited, Delays};
 use super::formats::Format;
 use super::leading::Leading;
+use super::notices::{Awaited, NoticeTimer};
 use super::reversions::{Reversions, Sent};
 use super::types::TypeConfig;
 use super::wire;
@@ -172,12 +171,12 @@ struct Session<S> {
     link: Link,
     /// The source of requests; `None` once it has ended.
     input: Option<S>,
-    /// The last append request, if it is held back instead of awaiting a response. If it has no entries and the input ends right after it,
-    /// the request is a probe and needs a response.
+    /// The last append request, if it has no entries and is held back instead of awaiting a response. If the input ends right after it, the
+    /// request is a probe and needs a response.
     held: Option<AppendEntriesRequest<TypeConfig>>,
-    /// Whether `held` is to be sent when it is due.
-    is_pending: bool,
-    delays: Delays,
+    /// Whether `held` is yet to be sent as a commit notice.
+    is_notice_pending: bool,
+    notices: NoticeTimer,
     /// The requests in flight, each with its size and, if it has entries, its send time.
     sent: VecDeque<(usize, Option<Instant>, Sent, Answer)>,
     sent_bytes: usize,
@@ -191,7 +190,6 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
     async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
         loop {
             let has_room = self.sent.len() < IN_FLIGHT.0 && self.sent_bytes < IN_FLIGHT.1;
-            let holds_entries = self.held.as_ref().is_some_and(|held| !held.entries.is_empty());
             let sent = tokio::select! {
                 biased;
                 Some(_) = tick(&mut self.purge_checks), if !self.sent.is_empty() => {
@@ -213,7 +211,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
                 request = input(&mut self.input), if has_room && self.input.is_some() => {
                     self.take_request(request)
                 }
-                () = self.delays.until_due(holds_entries), if has_room && self.is_pending => self.send_held(),
+                () = self.notices.until_due(), if has_room && self.is_notice_pending => self.send_notice(),
                 else => return None,
             };
             if let Err(error) = sent {
@@ -241,30 +239,26 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
         Some(Err(unanswered(CallError::Unanswered)))
     }
 
-    /// Sends `request` with the held entries, or keeps both in `held`. `None` marks the end of the input, and sends the held request.
+    /// Sends `request` if it has entries, and otherwise keeps it in `held`. `None` marks the end of the input, and sends the held request.
     fn take_request(&mut self, request: Option<AppendEntriesRequest<TypeConfig>>) -> io::Result<()> {
         let held = self.held.take();
-        self.is_pending = false;
-        let Some(mut request) = request else {
-            self.input = None;
-            return held.map_or(Ok(()), |request| self.send(request));
-        };
-        self.delays.taking(&request);
-        let is_notice = request.entries.is_empty();
-        if let Some(mut held) = held.filter(|held| !held.entries.is_empty()) {
-            held.entries.append(&mut request.entries);
-            request = AppendEntriesRequest { leader_commit: request.leader_commit, ..held };
+        self.is_notice_pending = false;
+        match request {
+            None => {
+                self.input = None;
+                held.map_or(Ok(()), |request| self.send(request))
+            }
+            Some(request) if request.entries.is_empty() => {
+                self.is_notice_pending = self.group == HOME;
+                self.held = Some(request);
+                Ok(())
+            }
+            Some(request) => self.send(request),
         }
-        if !is_notice && !self.delays.may_batch(&request) {
-            return self.send(request);
-        }
-        self.is_pending = self.group == HOME || !request.entries.is_empty();
-        self.held = Some(request);
-        Ok(())
     }
 
     fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) -> io::Result<()> {
-        self.delays.sending(&request);
+        self.notices.sending(&request);
         let sent = self.reversions.sending(self.target, &request);
         let sent_at = (!request.entries.is_empty()).then(Instant::now);
         let pieces = wire::encode_append(self.group, request)?;
@@ -274,16 +268,13 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
         Ok(())
     }
 
-    fn send_held(&mut self) -> io::Result<()> {
-        self.is_pending = false;
-        let held = self.held.take().expect("a request is pending");
-        if !held.entries.is_empty() {
-            return self.send(held);
-        }
-        self.delays.sending(&held);
-        // If the notice is lost or rejected, the next heartbeat makes up for it.
-        self.link.send_one_way(wire::APPEND, wire::encode_append(self.group, held.clone())?);
-        self.held = Some(held);
+    fn send_notice(&mut self) -> io::Result<()> {
+        self.is_notice_pending = false;
+        let notice = self.held.take().expect("a notice is pending");
+        self.notices.sending(&notice);
+        // If it is lost or rejected, the next heartbeat makes up for it.
+        self.link.send_one_way(wire::APPEND, wire::encode_append(self.group, notice.clone())?);
+        self.held = Some(notice);
         Ok(())
     }
 
@@ -299,7 +290,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
         }
         let (response, is_idle) =
             wire::decode_append_response(bytes).map_err(|error| NetworkError::new(&error))?;
-        self.delays.responded(sent.last, is_idle);
+        self.notices.is_follower_idle = is_idle;
         if !self.reversions.admits(self.target, sent, &response) {
             return unreachable("the member has lost entries");
         }
@@ -364,8 +355,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             link: self.appends.clone(),
             input: Some(input),
             held: None,
-            is_pending: false,
-            delays: Delays::new(&self.awaited, self.target),
+            is_notice_pending: false,
+            notices: NoticeTimer::new(&self.awaited, self.target),
             sent: VecDeque::new(),
             sent_bytes: 0,
             purge_index: Arc::clone(&self.purge_index),

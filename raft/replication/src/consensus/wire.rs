@@ -6,7 +6,7 @@
 //! ```text
 //! | group u32 | head len u32 | head | body | body | ...
 //! ```
-//! A follower that is idle (see `delays`) ends its response with one more byte, 1.
+//! A follower that is idle (see `notices`) ends its response with one more byte, 1.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Appends, commit notices, heartbeats and quarantines: `network`, `delays` and `reversions` of
+//! Appends, commit notices, heartbeats and quarantines: `network`, `notices` and `reversions` of
 //! `raft/replication/src/consensus/`, and openraft.
 
 use super::read::Read;

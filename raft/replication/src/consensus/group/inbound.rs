@@ -20,9 +20,9 @@ use openraft::raft::{
 use openraft::type_config::alias::{LogIdOf, VoteOf};
 
 use super::Group;
-use crate::consensus::delays::Awaited;
 use crate::consensus::group_set::GroupSet;
 use crate::consensus::majority::Majority;
+use crate::consensus::notices::Awaited;
 use crate::consensus::records::vote_term;
 use crate::consensus::types::{TypeConfig, position};
 use crate::consensus::wire;
@@ -144,7 +144,7 @@ impl RaftService {
         fits
     }
 
-    /// Whether the leader may delay append requests to this member. With several groups it may not, since
+    /// Whether the leader may delay commit notices to this member. With several groups it may not, since
     /// evaluators and readers wait for cuts.
     fn is_idle(&self) -> bool {
         !self.tail.is_wanted() && self.other_groups.is_empty() && !self.applied.is_divided()
