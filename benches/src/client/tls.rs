@@ -60,7 +60,9 @@ fn config() -> Result<ClientConfig, String> {
         roots.add(certificate).map_err(|error| error.to_string())?;
     }
     #[expect(deprecated, reason = "it lacks post-quantum key exchange, for which rustls would need aws-lc")]
-    let provider = ring::default_provider();
+    let mut provider = ring::default_provider();
+    // As Go's clients do. The default, P-384, would dominate a case with many connections.
+    provider.kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1];
     let builder = ClientConfig::builder_with_provider(Arc::new(provider));
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
     let builder = builder.with_root_certificates(roots);

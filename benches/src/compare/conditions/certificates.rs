@@ -42,10 +42,11 @@ fn files(directory: &Path) -> [PathBuf; 3] {
 
 /// The contents of [`files`].
 fn generate() -> Result<[String; 3], rcgen::Error> {
-    let (mut ca, ca_key) = (CertificateParams::default(), KeyPair::generate()?);
+    let new_key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
+    let (mut ca, ca_key) = (CertificateParams::default(), new_key()?);
     ca.distinguished_name.push(DnType::CommonName, "keelson-load CA");
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let (mut leaf, key) = (CertificateParams::new(["127.0.0.1".to_owned()])?, KeyPair::generate()?);
+    let (mut leaf, key) = (CertificateParams::new(["127.0.0.1".to_owned()])?, new_key()?);
     leaf.distinguished_name.push(DnType::CommonName, COMMON_NAME);
     leaf.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     Ok([
