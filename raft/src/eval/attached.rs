@@ -27,15 +27,16 @@ pub(crate) fn attached_keys(engine: &Engine, lease: i64) -> Result<Vec<Bytes>> {
     }
 }
 
-/// The first of `keys` that is attached to a lease at `revision`.
+/// The first `limit` of `keys` that are attached to a lease at `revision`.
 pub(crate) fn first_attached(
     engine: &Engine,
     lease: i64,
     keys: &KeyRange,
     revision: i64,
-) -> Result<Option<Bytes>> {
+    limit: usize,
+) -> Result<Vec<Bytes>> {
     let end = keys.end.as_ref().map(|end| attachment_key(lease, end)).or_else(|| attachments(lease).end);
     let (range, mut found) = (KeyRange { start: attachment_key(lease, &keys.start), end }, Vec::new());
-    engine.scan(Space::Lease, &range, revision, Direction::Forward, 1, &mut found)?;
-    Ok(found.pop().map(|attached| attached.key.slice(8..)))
+    engine.scan(Space::Lease, &range, revision, Direction::Forward, limit, &mut found)?;
+    Ok(found.into_iter().map(|attached| attached.key.slice(8..)).collect())
 }

@@ -12,6 +12,9 @@ use crate::types::auth::{Access, Caller};
 use crate::types::request::{DeleteRange, Put, Txn, TxnOp};
 use crate::types::{Result, Write};
 
+/// Maximum number of a lease's keys that one scan reads. Starting a scan costs about as much as reading that many.
+const SCAN_KEYS_MAX: usize = 32;
+
 /// A caller, with the state needed to check its permissions.
 #[derive(Clone, Copy)]
 pub(crate) struct Permit<'a> {
@@ -79,12 +82,22 @@ impl Permit<'_> {
         if self.auth.check_root(self.caller).is_ok() {
             return Ok(());
         }
-        let (revision, mut rest) = (self.engine.revision(), KeyRange::all());
-        // One key stands for all others in the same permitted range, so the number of keys does not matter.
-        while let Some(key) = first_attached(self.engine, lease, &rest, revision)? {
-            let Some(end) = self.auth.permitted_until(self.caller, access, &key)? else { break };
-            rest.start = end;
+        let (revision, mut rest, mut limit) = (self.engine.revision(), KeyRange::all(), 1);
+        loop {
+            let keys = first_attached(self.engine, lease, &rest, revision, limit)?;
+            for key in &keys {
+                // One key stands for all others in the same permitted range, so the number of keys does not matter.
+                if rest.contains(key) {
+                    let Some(end) = self.auth.permitted_until(self.caller, access, key)? else {
+                        return Ok(());
+                    };
+                    rest.start = end;
+                }
+            }
+            if keys.len() < limit {
+                return Ok(());
+            }
+            limit = (2 * limit).min(SCAN_KEYS_MAX);
         }
-        Ok(())
     }
 }

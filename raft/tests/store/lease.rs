@@ -5,8 +5,10 @@ use std::time::Duration;
 use engine::disk::MemoryDisk;
 use futures_util::future::join_all;
 use raft::Error;
+use raft::auth::Access;
 use raft::request::{LeaseGrant, Put};
 
+use crate::harness::auth::{add_user, as_user, enable_auth};
 use crate::harness::cluster::Cluster;
 use crate::harness::{Server, events, next, put, watch, watching};
 
@@ -183,4 +185,26 @@ async fn a_renewal_counts_from_its_arrival_even_if_its_client_gives_up() {
     server.syncs.send_replace(true);
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(server.store.leases().await.unwrap().answer, [renewed]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_needs_permission_for_each_key_in_many_ranges() {
+    let server = Server::open(&MemoryDisk::new()).await;
+    let bounds = Vec::from_iter((0..50).map(|n| (format!("{n:02}/"), format!("{n:02}0"))));
+    add_user(
+        &server.store,
+        "u",
+        &Vec::from_iter(bounds.iter().map(|(key, end)| (Access::Write, &**key, &**end))),
+    )
+    .await;
+    let id = server.grant(0, 3600).await;
+    server.attach((0..50).flat_map(|n| (0..=n % 3).map(move |key| format!("{n:02}/{key}"))), "v", id).await;
+    enable_auth(&server.store).await;
+    let (root, user) = (as_user(&server.store, "root"), as_user(&server.store, "u"));
+    for (_, forbidden) in &bounds {
+        assert_eq!(user.lease_keep_alive(id).await.map(|at| at.answer), Ok(3600));
+        root.put(Put { lease: id, ..put(forbidden, "v") }).await.expect("attached");
+        assert_eq!(user.lease_keep_alive(id).await.err(), Some(Error::PermissionDenied), "{forbidden}");
+        root.put(put(forbidden, "v")).await.expect("detached");
+    }
 }

@@ -139,7 +139,7 @@ impl GroupEvaluator {
                 return Ok(true);
             }
             for lease in &self.frozen_leases {
-                if first_attached(&self.io.engine, *lease, keys, applied.revision())?.is_some() {
+                if !first_attached(&self.io.engine, *lease, keys, applied.revision(), 1)?.is_empty() {
                     return Ok(true);
                 }
             }
