@@ -46,17 +46,17 @@ pub use local::{
     record_force_flag, set_disagreement, was_recovered_from,
 };
 pub use read::{
-    GrantedLease, HistoryRead, PastChange, Piece, RangePieces, RangeRead, RowSize, StoredRow, StoredRows,
-    WholeRead,
+    GrantedLease, HistoryRead, LogEnd, LogPage, LogPosition, PastChange, Piece, RangePieces, RangeRead,
+    RowSize, StoredRow, StoredRows, WholeRead,
 };
 pub use replica::DiskReader;
 pub use state::{Note, Policies, Predecessor, is_fork_id};
 pub use store::{MemberVersion, Metrics, Store};
 pub use transfer::{
-    Archive, Asker, Clocks, Deletion, FinishOptions, Import, ImportTail, ImportedChange, LoggedRequest,
-    PeerSurvey, Rebuild, RebuildPort, RecoverOptions, Recovered, Recovery, RevisionAt, Salvage, Salvaged,
-    StoppedMember, Survivors, Unstarted, cancel_rebuild, diverged_store, format1, has_complete_copy,
-    mark_corrupt, partial_set, unfinished,
+    Archive, Asker, Clocks, Deletion, FinishOptions, Import, ImportTail, ImportedChange, LogLimit,
+    LoggedRequest, PeerSurvey, Rebuild, RebuildPort, RecoverOptions, Recovered, Recovery, RevisionAt,
+    Salvage, Salvaged, StoppedMember, Survivors, Unstarted, cancel_rebuild, diverged_store, format1,
+    has_complete_copy, mark_corrupt, partial_set, unfinished,
 };
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{

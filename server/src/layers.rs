@@ -15,7 +15,7 @@ const CRATES: [(&str, &str); 3] = [
         "metrics api gateway http serve::startup serve::request serve::connection serve::member serve::shard \
          serve::directory_checks serve::listeners serve::launch serve::home serve",
     ),
-    ("tools", "scan leases accounts kube follow diff backup migrate mirror salvage commands"),
+    ("tools", "exporter scan leases accounts kube follow diff backup migrate mirror salvage commands"),
 ];
 
 fn level(path: &[&str]) -> Option<usize> {

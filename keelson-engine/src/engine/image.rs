@@ -70,8 +70,11 @@ impl History {
         images.map(|floors| floors.get(&group).copied().unwrap_or(0)).min().unwrap_or(u64::MAX)
     }
 
-    fn keep(&mut self) -> Arc<Floors> {
-        let floors = Arc::new(self.floors.clone());
+    /// Retains the log from the current floors on, or for the groups in `instead`, from those indexes.
+    fn keep(&mut self, instead: &[(GroupId, u64)]) -> Arc<Floors> {
+        let mut floors = self.floors.clone();
+        floors.extend(instead.iter().copied());
+        let floors = Arc::new(floors);
         self.images.retain(|image| image.strong_count() > 0);
         self.images.push(Arc::downgrade(&floors));
         floors
@@ -79,12 +82,19 @@ impl History {
 }
 
 impl Engine {
+    /// Retains the log of each group in `floors` from its raft index on, while the result lives. Like an image's,
+    /// that log does not count toward the database size.
+    #[must_use]
+    pub fn retain_log(&self, floors: &[(GroupId, u64)]) -> Arc<dyn std::fmt::Debug + Send + Sync> {
+        self.history.lock().keep(floors)
+    }
+
     /// Retains the current state for copying; see [`Image`]. Returns `None` after a restart, until the log is
     /// replayed up to the compaction revision.
     #[must_use]
     pub fn image(&self) -> Option<Image> {
         // Pin before taking the view, so that the files that it points to are retained.
-        let (values, history) = (self.pin(), self.history.lock().keep());
+        let (values, history) = (self.pin(), self.history.lock().keep(&[]));
         // Also before the view: no version in it uses a dictionary that is already dropped.
         let dictionaries = self.dictionaries();
         loop {

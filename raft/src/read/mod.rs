@@ -8,6 +8,7 @@
 //!   histories of several replica sets.
 //! * `space` estimates keys and bytes by prefix, from a sample of the index.
 //! * `key_history` lists the versions of one key, with their times.
+//! * `log` reads the log itself, for a backup that follows the cluster.
 //! * `whole` provides a consistent view of the history and all other state, for a snapshot.
 //!
 //! INVARIANT: a range read pins no files between steps. Each step checks the compaction revision, and a read
@@ -17,6 +18,7 @@ mod cold;
 mod cursor;
 mod history;
 mod key_history;
+mod log;
 mod pieces;
 mod sets;
 mod space;
@@ -26,6 +28,8 @@ mod whole;
 pub use history::{HistoryRead, PastChange};
 pub(crate) use history::{STEP_VERSIONS, next_rows, past_change};
 pub(crate) use key_history::{key_history, revision_time_ms};
+pub use log::{LogEnd, LogPage, LogPosition};
+pub(crate) use log::{LogHolds, decode_page, read_page};
 pub use pieces::{Piece, RangePieces, RangeRead, RowSize};
 #[cfg(test)]
 pub(crate) use sets::protocol as history_protocol;

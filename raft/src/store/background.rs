@@ -43,6 +43,7 @@ impl Store {
         let was_full = engine.is_short_of_space();
         let costs = &self.parts.peer_service.images.costs;
         self.parts.holds.let_go(was_full, |index| costs.local(HOME, index).is_out_of_room);
+        self.parts.log_holds.expire(engine);
         let work = engine.maintain_step(budget_bytes);
         if engine.is_short_of_space() != was_full {
             self.parts.availability.space_changed.notify_one();

@@ -11,7 +11,7 @@
 //! * `recovery`: whether the member may serve. `durability`: whether it may accept writes.
 //! * `group_shards`: the shards of the other groups.
 //! * `kv`, `lease`, `maintenance`, `cluster`, `auth`: etcd's services.
-//! * `activity`, `groups`, `policy`, `ranges`, `space`, `versions`: Keelson's own.
+//! * `activity`, `groups`, `log`, `policy`, `ranges`, `space`, `versions`: Keelson's own.
 //! * `status`, `member_states`: status and metrics. `background`: the steps that the owner runs on its own threads.
 
 mod activity;
@@ -24,6 +24,7 @@ mod groups;
 mod kv;
 mod lease;
 mod lifecycle;
+mod log;
 mod maintenance;
 mod member_states;
 mod open;
@@ -54,7 +55,7 @@ use crate::admission::{Gate, Lanes, Pacer, Profile, Sender};
 use crate::cluster::{Leaders, PeerService, RangeManager, Router, StandbyLags, VersionRaiser};
 use crate::consensus::{Confirmer, Group, GroupSet, Memberships};
 use crate::local::{StoreConfig, Versions};
-use crate::read::Histories;
+use crate::read::{Histories, LogHolds};
 use crate::remote::Remote;
 use crate::replica::{
     AppliedState, Availability, CorruptFiles, Flushes, HOME_SHARD, Holds, HubPort, Leadership, Lifecycle,
@@ -99,6 +100,7 @@ struct Parts {
     lifecycle: Arc<Lifecycle>,
     flushes: Arc<Flushes>,
     holds: Arc<Holds>,
+    log_holds: LogHolds,
     corrupt: Arc<CorruptFiles>,
     files: Arc<crate::local::MemberFiles>,
     counters: Arc<Counters>,

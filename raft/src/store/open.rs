@@ -381,6 +381,7 @@ impl Base {
             version_raiser: peer_service.version.clone(),
             range_manager: peer_service.ranges.clone(),
             list_turn: Arc::default(),
+            log_holds: Default::default(),
             peer_service,
         }
     }

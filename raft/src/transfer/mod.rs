@@ -18,8 +18,10 @@ mod old_formats;
 mod repair;
 mod salvage;
 
+pub(crate) use archive::stored_sets;
 pub use archive::{
-    Archive, Clocks, Deletion, RecoverOptions, Recovered, Recovery, RevisionAt, Survivors, partial_set,
+    Archive, Clocks, Deletion, LogLimit, RecoverOptions, Recovered, Recovery, RevisionAt, Survivors,
+    partial_set,
 };
 pub(crate) use digest::digest;
 pub use import::{Asker, FinishOptions, Import, ImportTail, ImportedChange, LoggedRequest, Unstarted};

@@ -204,6 +204,8 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
         "Space/SpaceUsage", groups::SpaceUsageRequest { prefix: "own/".into(), ..Default::default() }, NOBODY, "it names keys";
         "Space/KeyHistory", groups::KeyHistoryRequest { key: "own/a".into(), ..Default::default() }, NOBODY, "it reads the log";
         "BackupReports/BackupStored", groups::BackupStoredRequest {}, NOBODY, "it silences an alert";
+        "BackupLog/LogEnd", groups::LogEndRequest::default(), NOBODY, "it retains the log";
+        "BackupLog/LogPage", groups::LogPageRequest::default(), NOBODY, "every write";
         "Backups/Checkpoint", groups::CheckpointRequest::default(), NOBODY, "all that there is";
         "Versions/VersionList", groups::VersionListRequest {}, ANYBODY, "like the list of members";
         "Activity/Top", groups::TopRequest::default(), NOBODY, "it names keys and clients";

@@ -163,7 +163,7 @@ async fn older_data_replaces_newer_only_in_a_forced_cluster() {
     place.check(&format!("{allowed} --keep 1"), Err("cannot be used with"));
     place.check(&allowed, Ok("this backup is stale; only --at 2@"));
     let (_, list) = place.run("backup --to bk --list");
-    assert!(list.lines().count() == 2 && list.ends_with("stale\n"), "{list}");
+    assert!(list.matches("  revisions ").count() == 2 && list.ends_with("stale\n"), "{list}");
     place.check("restore --from bk --data-dir newer", Ok("up to revision 3"));
     let point = format!("--at 2@{}", list.lines().last().unwrap().split(' ').next().unwrap());
     place.check(&format!("restore --from bk --data-dir older {point}"), Ok(&point));

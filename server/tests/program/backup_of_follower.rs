@@ -46,7 +46,7 @@ async fn a_follower_with_a_slow_disk_gives_all_acknowledged_writes_or_nothing() 
     assert!(error.message().contains("--allow-stale"), "{error}");
     expect(backup("--keep=1"), Err("no quorum has confirmed"));
     expect(backup("--allow-stale"), Ok("revisions 1 to 3, no quorum,"));
-    assert_eq!(backup("--list").1.lines().count(), 2);
+    assert_eq!(backup("--list").1.matches("  revisions ").count(), 2);
     let metrics = page(slow, "GET", "/metrics").await.text;
     assert!(metrics.contains("keelson_last_backup_timestamp_seconds{kind=\"incremental\"} 0\n"));
 }

@@ -17,6 +17,7 @@
 //!   files.
 //! * `clean` takes a backup that contains no remains of compacted values. `offline` takes a backup from the
 //!   data directories of stopped members.
+//! * `follow` keeps a location current between backups, by copying the cluster's log.
 //! * `restore` builds a data directory from a backup, and `times` maps a time to a revision.
 //! * [`undo`] restores selected keys into a running cluster.
 
@@ -26,6 +27,7 @@ mod clean;
 mod copy;
 mod encryption;
 mod entry;
+mod follow;
 #[cfg(test)]
 mod fuzz;
 mod keys;
@@ -49,7 +51,10 @@ pub mod undo;
 use crate::client::ClientError;
 use crate::errors::ServeError;
 pub use catalogue::Catalogue;
+pub(crate) use catalogue::{FollowerState, Gap};
+pub(crate) use entry::timestamp;
 pub use entry::{Backup, OfflineMode};
+pub(crate) use follow::{FollowOptions, NotSaved, follow};
 pub use keys::{Identities, Recipients};
 pub(crate) use location::holds_backups;
 pub use meter::Progress;

@@ -10,13 +10,14 @@
 //! 6. [`commands`]: parses the flags of each subcommand, and prints its result.
 //!
 //! `scan` reads key ranges, and `kube` reads Kubernetes objects, for `diff` and `backup`. `leases` reads a
-//! cluster's leases, and `accounts` its users and roles. `import` and `recover` are in `server-base`, because
-//! a member runs them too.
+//! cluster's leases, and `accounts` its users and roles. `exporter` serves a command's metrics. `import` and
+//! `recover` are in `server-base`, because a member runs them too.
 
 mod accounts;
 pub mod backup;
 pub mod commands;
 pub mod diff;
+mod exporter;
 pub mod follow;
 mod kube;
 mod leases;

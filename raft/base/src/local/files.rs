@@ -3,14 +3,15 @@
 //! The directory may be the root of a volume, and launchers keep files of their own in it. Code that empties
 //! a store removes only the names listed here.
 
-/// This crate's files. Each is written with the suffix `.new` first.
-const METADATA: [&str; 9] = [
+/// This crate's files, and the server's `LAST-BACKUP`. Each is written with the suffix `.new` first.
+const METADATA: [&str; 10] = [
     super::serials::FILE,
     "COMMITTED",
     "IDENTITY",
     "JOINING",
     "KEEPING",
     "KEPT",
+    "LAST-BACKUP",
     "LINEAGE",
     "PEERS",
     "REBUILD",

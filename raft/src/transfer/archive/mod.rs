@@ -7,10 +7,12 @@
 //! * the leases that had keys at that revision, or that were granted by then and still exist at the end.
 //!
 //! A cluster with several replica sets is read from one store of each: see `sets`. Data directories are
-//! replayed first: see `offline`.
+//! replayed first: see `offline` and `replay`. `extend` adds the log that was copied after a backup.
 
+mod extend;
 mod offline;
 mod orphans;
+mod replay;
 mod sets;
 mod times;
 mod verify;
@@ -31,8 +33,10 @@ use crate::state::{Cut, Note, Predecessor, attachments, holder, is_fork_id};
 use crate::types::request::KeyValue;
 use crate::types::{Error, HOME, Result};
 
+pub use extend::LogLimit;
 pub use offline::{RecoverOptions, Recovered, Recovery, Survivors};
 pub use sets::partial_set;
+pub(crate) use sets::stored_sets;
 use times::Timeline;
 pub use times::{Clocks, RevisionAt};
 

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use engine::compression::Compression;
 use engine::disk::Disk;
 use engine::{Engine, HistoryPages, KeyRange, Options, PastVersion, Scratch, Value};
-use sorted::VecMap;
+use sorted::{VecMap, VecSet};
 
 use super::Archive;
 use crate::consensus::StoredState;
@@ -44,9 +44,13 @@ impl Archive {
     /// [`Error::SetChange`] if a set is missing, or if a compaction has left them no revision in common;
     /// [`Error::Storage`].
     pub fn open_sets(disks: BTreeMap<SetId, Arc<dyn Disk>>, options: &Options) -> Result<Archive> {
-        let missing = |set| Error::SetChange(format!("there is no checkpoint of replica set {set}"));
         let open = |(set, disk)| Ok((set, Archive::open_part(disk, options.clone())?));
-        let mut parts: VecMap<SetId, Archive> = disks.into_iter().map(open).collect::<Result<_>>()?;
+        Archive::combine(disks.into_iter().map(open).collect::<Result<_>>()?)
+    }
+
+    /// Makes one archive of those of the single sets.
+    pub(super) fn combine(mut parts: VecMap<SetId, Archive>) -> Result<Archive> {
+        let missing = |set| Error::SetChange(format!("there is no checkpoint of replica set {set}"));
         let Archive { engine, mut stored, .. } =
             parts.remove(&FIRST_SET).ok_or_else(|| missing(FIRST_SET))?;
         let (history, mut others) = (stored.home.history.clone(), VecMap::new());
@@ -107,6 +111,11 @@ impl Archive {
 pub(super) fn holding_sets(home: &HomeState) -> impl Iterator<Item = SetId> {
     let owners = home.ranges.owners().map(|group| home.sets.of_group(group));
     owners.chain(home.sets.moved.iter().flat_map(|moved| [moved.from, moved.to]))
+}
+
+/// The replica sets that an archive needs, ascending: the first, and those that hold keys or their history.
+pub(crate) fn stored_sets(home: &HomeState) -> Vec<SetId> {
+    VecSet::from_iter(holding_sets(home).chain([FIRST_SET])).into_iter().collect()
 }
 
 /// A value as a store has compressed it.

@@ -36,6 +36,7 @@ use rpc::etcdserverpb::lease_client::LeaseClient;
 use rpc::etcdserverpb::maintenance_client::MaintenanceClient;
 use rpc::etcdserverpb::watch_client::WatchClient;
 use rpc::keelsonpb::activity_client::ActivityClient;
+use rpc::keelsonpb::backup_log_client::BackupLogClient;
 use rpc::keelsonpb::backup_reports_client::BackupReportsClient;
 use rpc::keelsonpb::backups_client::BackupsClient;
 use rpc::keelsonpb::groups_client::GroupsClient;
@@ -279,6 +280,12 @@ impl Client {
     #[must_use]
     pub fn backup_reports(&self) -> BackupReportsClient<Connection> {
         BackupReportsClient::new(self.connection.clone())
+    }
+
+    /// The BackupLog service (the log of the connected member). etcd has no such service.
+    #[must_use]
+    pub fn backup_log(&self) -> BackupLogClient<Connection> {
+        BackupLogClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
     }
 
     /// The Backups service (checkpoints of the connected member's files). etcd has no such service.

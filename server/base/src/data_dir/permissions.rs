@@ -4,7 +4,7 @@ use engine::disk::{DirDisk, PermissionWarning};
 
 /// The files of a member's data directory other than the engine's. Small files are replaced through
 /// `NAME.new`.
-const MEMBER_FILES: [&str; 16] = [
+const MEMBER_FILES: [&str; 17] = [
     "BACKUP-SERIALS",
     "IDENTITY",
     "PEERS",
@@ -12,6 +12,7 @@ const MEMBER_FILES: [&str; 16] = [
     "JOINING",
     "KEEPING",
     "KEPT",
+    "LAST-BACKUP",
     "LINEAGE",
     super::REBUILD,
     "UNFINISHED",

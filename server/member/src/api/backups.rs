@@ -1,5 +1,5 @@
 //! Implements the `keelsonpb.Backups` gRPC service, which streams a checkpoint of this member's data files to
-//! `keelson backup`, and `keelsonpb.BackupReports`. Not part of etcd's API.
+//! `keelson backup`, `keelsonpb.BackupLog` and `keelsonpb.BackupReports`. Not part of etcd's API.
 
 use std::sync::Arc;
 
@@ -9,10 +9,11 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::Context;
 use super::call::{Call, Endings};
-use super::erased::Outcome;
+use super::erased::{Outcome, UnaryCall};
 use crate::metrics::grpc::Method;
 use crate::protocol::checkpoints::{SERVES_RANGES, VERIFIES, WANTED_SET};
 use crate::protocol::pb::keelsonpb as pb;
+use crate::util::clock;
 
 pub(super) async fn checkpoint(
     context: Arc<Context>,
@@ -48,6 +49,27 @@ pub(super) async fn backup_stored(
 ) -> Outcome<pb::BackupStoredResponse> {
     context.metrics.last_backup.incremental.set_to_now();
     Ok(pb::BackupStoredResponse { header: context.header(context.store.revision()) })
+}
+
+pub(super) async fn log_end(call: &UnaryCall, request: pb::LogEndRequest) -> Outcome<pb::LogEndResponse> {
+    let end = call.caller.log_end(request.reader, request.stored).await?;
+    Ok(pb::LogEndResponse {
+        header: call.header(end.revision),
+        end: serde_json::to_string(&end).expect("plain data"),
+        time_ms: clock::wall_time_ms(),
+    })
+}
+
+pub(super) async fn log_page(call: &UnaryCall, request: pb::LogPageRequest) -> Outcome<pb::LogPageResponse> {
+    let after = raft::LogPosition { index: request.after, mark: request.mark };
+    let page = call.caller.log_page(after, request.upto, !request.omits_home).await?;
+    let header = call.header(call.store.revision());
+    Ok(match page {
+        Some(raft::LogPage { entries, end, has_changes }) => {
+            pb::LogPageResponse { header, entries, last: end.index, mark: end.mark, has_changes }
+        }
+        None => pb::LogPageResponse { header, ..Default::default() },
+    })
 }
 
 /// The response stream of a checkpoint.

@@ -144,6 +144,8 @@ impl Services {
             Method::SpaceUsage => unary!(space::space_usage),
             Method::SpaceKeyHistory => unary!(space::key_history),
             Method::BackupReportsBackupStored => unary!(backups::backup_stored),
+            Method::BackupLogLogEnd => unary!(backups::log_end),
+            Method::BackupLogLogPage => unary!(backups::log_page),
             Method::ActivityTop => unary!(activity::top),
         }
     }

@@ -129,6 +129,8 @@ methods! {
     SpaceUsage = "keelsonpb.Space", "SpaceUsage", "unary";
     SpaceKeyHistory = "keelsonpb.Space", "KeyHistory", "unary";
     BackupReportsBackupStored = "keelsonpb.BackupReports", "BackupStored", "unary";
+    BackupLogLogEnd = "keelsonpb.BackupLog", "LogEnd", "unary";
+    BackupLogLogPage = "keelsonpb.BackupLog", "LogPage", "unary";
     ActivityTop = "keelsonpb.Activity", "Top", "unary";
 }
 

@@ -91,7 +91,7 @@ async fn a_second_recovery_exceeds_the_first_and_the_two_report_each_other() {
     let late = hosts.put(0, "late", "yes").await;
     run(&hosts, "backup --to backups").unwrap();
     let point = run(&hosts, "backup --to backups --list").unwrap();
-    let point = format!("{late}@{}", point.split(' ').next().unwrap());
+    let point = format!("{late}@{}", point.lines().last().unwrap().split(' ').next().unwrap());
     [0, 2].into_iter().for_each(|n| hosts.kill(n));
     recover(&hosts, 1).unwrap();
     hosts.start(1, 3, "");

@@ -3,7 +3,7 @@
 //! LAYOUT: each backup has an *entry*, the file `TIME.backup`, which holds a line of JSON and its checksum.
 //! The entry lists the backup's data files. A file named `TIME-NAME` belongs to that backup alone. The other
 //! files are named after their content, and several backups may share them. A file that ends in `.part` is
-//! incomplete.
+//! incomplete. A follower adds *increments* of the log, which extend the backups: see `tails`.
 //!
 //! INVARIANT: an entry is written last and deleted first, so every listed backup is complete, even after an
 //! interruption.
@@ -11,8 +11,11 @@
 mod continuity;
 mod encrypted;
 mod histories;
+mod increment;
 mod lineage;
 mod read;
+mod summary;
+mod tails;
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -24,20 +27,28 @@ use sorted::{DynSort as _, VecMap, VecSet};
 
 use super::entry::{Backup, Stored};
 use super::names::{
-    ENDING, PART, content_id, is_data_directory, is_entry, is_ours, is_own, is_removable, parse_receipt,
+    ENDING, FOLLOWER, PART, content_id, is_data_directory, is_entry, is_ours, is_own, is_removable,
+    parse_receipt,
 };
 use super::storage::{Decrypt, Storage, Upload, corrupt};
 use super::{BackupError, Result};
 pub(crate) use histories::Standing;
+pub(super) use increment::{Increment, add_frame};
 pub(super) use lineage::Relative;
+pub(crate) use summary::{FollowerState, Gap};
+pub(super) use tails::{LogWriter, Tail};
 
 /// The backups in one location.
 #[derive(Debug)]
 pub struct Catalogue {
-    storage: Box<dyn Storage>,
+    storage: Arc<dyn Storage>,
     path: String,
     /// The backups, oldest first.
     backups: Vec<Backup>,
+    /// All increments, by the raft index that they follow.
+    increments: Vec<Increment>,
+    /// The last sign of life of a follower, as of the time when the catalogue was read.
+    follower: Option<Backup>,
     /// Names of `.backup` files that cannot be read, and why.
     unreadable: Vec<(String, io::Error)>,
     /// The paths that [`Catalogue::open`] could not restrict to their owner.
@@ -66,17 +77,20 @@ impl Catalogue {
     /// Loads the catalogue entries from `storage`. `path` names the location in errors.
     pub(super) fn read(storage: Box<dyn Storage>, path: String) -> Result<Catalogue> {
         let failed = |error| BackupError::Folder(format!("{path}: {error}"));
-        let mut names = storage.list().map_err(failed)?;
-        if is_data_directory(&names) {
+        let all = storage.list().map_err(failed)?;
+        if is_data_directory(&all) {
             return Err(BackupError::Folder(format!(
                 "{path} is a data directory; specify a separate directory for backups"
             )));
         }
-        names.retain(|name| name.ends_with(ENDING));
+        let names = Vec::from_iter(all.iter().filter(|name| name.ends_with(ENDING)).cloned());
         let entries = storage.load(&names).map_err(failed)?;
-        let (mut backups, mut unreadable) = (Vec::new(), Vec::new());
+        let (mut backups, mut unreadable, mut follower) = (Vec::new(), Vec::new(), None);
         for (name, entry) in names.into_iter().zip(entries) {
             match entry {
+                Ok(Some(sign)) if name == FOLLOWER && sign.is_sign_of_life() => follower = Some(sign),
+                // No restore needs it, and the follower replaces it.
+                Err(error) if name == FOLLOWER && error.kind() == io::ErrorKind::InvalidData => {}
                 Ok(Some(backup)) => match backup.validate() {
                     Ok(()) => backups.push(backup.read_from(name)),
                     Err(reason) => unreadable.push((name, corrupt(reason))),
@@ -86,15 +100,19 @@ impl Catalogue {
             }
         }
         backups.dyn_sort_by_key(|backup| (backup.number, backup.made_ms, backup.revision));
-        Ok(Catalogue {
-            storage,
+        let mut catalogue = Catalogue {
+            storage: storage.into(),
             path,
             backups,
+            increments: Vec::new(),
+            follower,
             unreadable,
             permission_warnings: Vec::new(),
             identities: None,
             chosen_ms: None,
-        })
+        };
+        catalogue.attach(&all);
+        Ok(catalogue)
     }
 
     /// The location's directory; `None` for an S3 bucket.
@@ -143,7 +161,7 @@ impl Catalogue {
                 backup.verified &= last.verified;
                 let name = backup.entry_name();
                 self.storage
-                    .store(&name, backup)
+                    .store(&name, &backup.clone().without_tail())
                     .map_err(|error| BackupError::Folder(format!("{}/{name}: {error}", self.path)))?;
             }
         }
@@ -171,7 +189,7 @@ impl Catalogue {
         let name = backup.name();
         self.storage.store(&name, &backup).map_err(|error| self.unwritten(&name, &error))?;
         self.backups.push(backup);
-        Ok(())
+        if self.increments.is_empty() { Ok(()) } else { self.refresh() }
     }
 
     /// The backups that [`Catalogue::prune`] would remove after one more backup that is not stale.
@@ -189,7 +207,7 @@ impl Catalogue {
         let mut ranks: Vec<_> = self.backups.iter().enumerate().map(|(at, it)| (is_valued(it), at)).collect();
         ranks.dyn_sort();
         ranks.truncate(ranks.len().saturating_sub(keep));
-        let is_old = |at: &usize| since_ms.is_none_or(|since_ms| self.backups[*at].made_ms < since_ms);
+        let is_old = |at: &usize| since_ms.is_none_or(|since_ms| self.backups[*at].end_ms() < since_ms);
         ranks.iter().map(|(_, at)| *at).filter(is_old).collect()
     }
 
@@ -228,13 +246,14 @@ impl Catalogue {
         Ok(old.len())
     }
 
-    /// Removes old backups like `thin`, and also the leftovers of interrupted backups.
+    /// Removes old backups like `thin`, and also their increments and the leftovers of interrupted backups.
     ///
     /// # Errors
     /// [`BackupError::Folder`].
     pub fn prune(&mut self, keep: usize, since_ms: Option<u64>) -> Result<usize> {
         let gone = self.thin(keep, since_ms)?;
         self.remove_unknown(is_removable)?;
+        self.remove_unused_increments()?;
         Ok(gone)
     }
 

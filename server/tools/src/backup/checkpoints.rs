@@ -9,11 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use engine::check::FileVerifier;
 use engine::disk::{Disk, File, ShadowDisk};
 use parking_lot::Mutex;
-use raft::sets::SetId;
-use raft::{Archive, Clocks};
+use raft::sets::{FIRST_SET, SetId};
+use raft::{Archive, Clocks, LogLimit, LogPosition};
 
 use super::entry::prefix;
 use super::storage::Files;
@@ -34,6 +35,8 @@ pub(super) enum Unusable {
 pub(super) struct Verified {
     pub(super) archive: Archive,
     pub(super) clocks: Clocks,
+    /// See [`Archive::log_end`].
+    pub(super) log_end: Option<(LogPosition, Vec<SetId>)>,
     /// Files that are corrupt only in parts that no restore reads, each with the reason.
     pub(super) tainted: BTreeMap<String, String>,
 }
@@ -79,6 +82,15 @@ impl Checkpoints {
         })
     }
 
+    /// Opens the checkpoints as a store, and replays `pages` of the log on it.
+    pub(super) fn open_extended(&self, pages: Vec<Bytes>, limit: LogLimit) -> Result<Archive, Unusable> {
+        let sets = if self.sets.is_empty() { &[FIRST_SET][..] } else { &self.sets };
+        let disks =
+            sets.iter().zip(prefixes(&self.sets)).map(|(set, prefix)| Ok((*set, self.disk(&prefix)?)));
+        Archive::open_extended(disks.collect::<Result<_, _>>()?, &engine::Options::default(), pages, limit)
+            .map_err(|error| self.failed(None, &error))
+    }
+
     /// Opens the checkpoints, and verifies the files in `names`. Corruption is an error only if a restore
     /// would read it.
     pub(super) fn verify(&self, names: &BTreeSet<String>) -> Result<Verified, Unusable> {
@@ -95,7 +107,8 @@ impl Checkpoints {
             }
         }
         let clocks = archive.clocks().map_err(|error| self.failed(None, &error))?;
-        Ok(Verified { archive, clocks, tainted })
+        let log_end = archive.log_end().map_err(|error| self.failed(None, &error))?;
+        Ok(Verified { archive, clocks, log_end, tainted })
     }
 
     /// Reads the values that a restore would, except those up to `revision` in the files `verified`.

@@ -70,7 +70,7 @@ impl Copier<'_> {
             None
         };
         let copied_bytes = self.transfer(wanted).await?;
-        let Verified { archive, clocks, tainted } = match on_members {
+        let Verified { archive, clocks, tainted, .. } = match on_members {
             Some(verified) => verified,
             None => self.catalogue.checkpoints(self.backup, |_| true)?.verify(&unverified)?,
         };

@@ -7,6 +7,7 @@ use raft::sets::{FIRST_SET, SetId};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
+use super::catalogue::{Increment, Tail};
 use super::names::{self, AGE, ENCRYPTED, ENDING, Listed, TIME};
 
 /// The format of a backup of one member that has all keys.
@@ -16,6 +17,8 @@ const FORMAT_OF_SETS: u32 = 2;
 /// The format of an encrypted or offline backup, with or without sets. It is numbered after format version 4,
 /// which introduces it.
 const FORMAT_4: u32 = 4;
+/// The format of a follower's sign of life, and of the increments beside it. Releases up to 0.1.6 refuse it.
+const FORMAT_OF_FOLLOWER: u32 = 10;
 
 /// Which data an offline backup includes if the replica sets end at different revisions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,11 +96,32 @@ pub struct Backup {
     /// Whether the backup has format 4 but is not encrypted, which is the case for a plain offline backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) plain: bool,
+    /// Where increments continue the backup, if a follower took it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) log: Option<LogStart>,
+    /// Only in a follower's sign of life: where the log ended when it was last copied in full.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) followed: Option<Box<Increment>>,
     pub(super) files: Vec<Stored>,
+    /// The increments that continue the backup. With them, `revision`, `changed_ms` and `clocks` are those of their
+    /// end.
+    #[serde(skip)]
+    pub(super) tail: Option<Box<Tail>>,
     /// The entry's file name, if the file was renamed or copied so that the name no longer follows from
     /// `made_ms`.
     #[serde(skip)]
     pub(super) renamed: Option<String>,
+}
+
+/// The place of a backup in the cluster's log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct LogStart {
+    /// Identifies the log, among those of other histories: the `made_ms` of the first backup that it continued.
+    pub(super) chain: u64,
+    /// The last home entry that all of the backup's checkpoints have.
+    pub(super) position: raft::LogPosition,
+    /// The replica sets whose logs continue it, ascending.
+    pub(super) sets: Vec<SetId>,
 }
 
 /// The part of a [`raft::Predecessor`] by which backups are compared.
@@ -220,6 +244,27 @@ impl Backup {
         have_common_store(&self.stores, &other.stores)
     }
 
+    /// Whether the logs of the same replica sets continue both backups.
+    pub(super) fn has_sets_of(&self, other: &Backup) -> bool {
+        self.log.as_ref().map(|log| &log.sets) == other.log.as_ref().map(|log| &log.sets)
+    }
+
+    /// Whether the cluster whose log ends at `end` has this backup's history.
+    pub(super) fn is_continued_by(&self, cluster_id: u64, end: &raft::LogEnd) -> bool {
+        let (stores, forks) = (end.stores.clone(), end.forks.clone());
+        let now = Backup { stores, forks, confirmed: Some(true), ..empty(0, 0, cluster_id) };
+        now.with_format(Vec::new(), self.is_encrypted()).concealed().is_in_history_of(self)
+    }
+
+    /// The entry by which a follower shows that it was alive at `made_ms`. It has no files.
+    pub(super) fn sign_of_life(made_ms: u64, followed: Option<Increment>) -> Backup {
+        Backup { format: FORMAT_OF_FOLLOWER, made_ms, followed: followed.map(Box::new), ..Backup::default() }
+    }
+
+    pub(super) fn is_sign_of_life(&self) -> bool {
+        self.format == FORMAT_OF_FOLLOWER
+    }
+
     /// Validates the entry's format version, replica sets and file list.
     pub(super) fn validate(&self) -> std::result::Result<(), String> {
         match self.format {
@@ -300,7 +345,7 @@ pub(super) fn hash(text: &str) -> u128 {
 }
 
 /// Converts Unix milliseconds to a `Timestamp`.
-pub(super) fn timestamp(time_ms: u64) -> Timestamp {
+pub(crate) fn timestamp(time_ms: u64) -> Timestamp {
     i64::try_from(time_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or_default()
 }
 

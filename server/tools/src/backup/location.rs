@@ -7,8 +7,8 @@ use object_store::path::Path as Key;
 
 use super::catalogue::Catalogue;
 use super::names::{ENDING, is_data_directory, is_ours};
-use super::s3::Bucket;
-use super::storage::Storage as _;
+use super::s3::{Bucket, RUNNING};
+use super::storage::{IN_USE, Storage as _};
 use super::{BackupError, Result};
 
 impl Catalogue {
@@ -54,6 +54,13 @@ impl Catalogue {
                 Ok(catalogue)
             }
         }
+    }
+}
+
+impl BackupError {
+    /// Whether [`Catalogue::open`] has failed because another process has the lock.
+    pub(super) fn is_locked(&self) -> bool {
+        matches!(self, BackupError::Folder(text) if text.contains(IN_USE) || text.contains(RUNNING))
     }
 }
 

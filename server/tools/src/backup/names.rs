@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 
 use engine::disk::check_name;
 
+use super::catalogue::Increment;
+
 /// Suffix of a catalogue entry.
 pub(super) const ENDING: &str = ".backup";
 /// Suffix of a file that is being copied.
@@ -18,6 +20,11 @@ pub(super) const RECEIPT: &str = ".verified";
 /// Prefix of an encrypted backup's entry. It sorts after any timestamp, which keeps release 26b16b3 from
 /// pruning the entry as unreadable.
 pub(super) const ENCRYPTED: &str = "encrypted-";
+/// The entry that is a follower's sign of life. It sorts after the entry of any backup, which keeps releases up
+/// to 0.1.6 from restoring without the increments, and from pruning.
+pub(super) const FOLLOWER: &str = "follower.backup";
+/// Prefix of an increment.
+pub(super) const INCREMENT: &str = "log-";
 /// The time format in file names.
 pub(super) const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
 /// Number of decimal digits of a checkpoint's serial in a file name.
@@ -78,18 +85,28 @@ pub(super) fn is_data_directory(names: &[String]) -> bool {
 /// Whether a file name belongs to a backup; all other files are foreign.
 pub(super) fn is_ours(name: &str) -> bool {
     let whole = name.strip_suffix(PART).unwrap_or(name);
-    is_content(whole) || is_own(whole) || content_id(whole).is_some() || parse_receipt(whole).is_some()
+    is_content(whole)
+        || is_own(whole)
+        || is_increment(whole)
+        || content_id(whole).is_some()
+        || parse_receipt(whole).is_some()
 }
 
 /// Whether a file that no backup lists may be removed. Stricter than [`is_ours`]: in a name of the form
-/// `TIME-NAME`, `NAME` must be a known store file.
+/// `TIME-NAME`, `NAME` must be a known store file. No backup lists an increment, so those are left alone.
 pub(super) fn is_removable(name: &str) -> bool {
-    let Some(file) = own_suffix(name.strip_suffix(PART).unwrap_or(name)) else { return is_ours(name) };
+    let whole = name.strip_suffix(PART).unwrap_or(name);
+    let Some(file) = own_suffix(whole) else { return is_ours(name) && !is_increment(whole) };
     let file = file.strip_suffix(AGE).unwrap_or(file);
     match file.strip_prefix("set").and_then(|rest| rest.split_once('-')) {
         Some((set, file)) => set.parse::<u32>().is_ok() && raft::is_store_file(file),
         None => raft::is_store_file(file),
     }
+}
+
+/// Whether `name` is that of a complete increment.
+pub(super) fn is_increment(name: &str) -> bool {
+    Increment::parse(name).is_some()
 }
 
 /// Whether `name` is the entry or a file of an encrypted backup.

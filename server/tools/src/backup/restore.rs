@@ -54,13 +54,13 @@ pub fn restore(
     told: &mut dyn FnMut(u64),
 ) -> Result<Restored> {
     let scratch = scratch(&settings.data_dir);
-    let (mut backup, mut archive, revision) = catalogue.find_moment(at, &scratch)?;
+    let (mut backup, mut archive, revision) = catalogue.find_moment(at, true, &scratch)?;
     // Members form a cluster only from the same backup. So a time takes the one that its revision does, if
     // that is as good.
     let by_revision = catalogue.find_revision(revision);
     if let (At::Time(_), Some(other)) = (at, by_revision)
         && other != backup
-        && let Ok(opened) = catalogue.fetch_archive(other, &scratch)
+        && let Ok(opened) = catalogue.fetch_until(other, (revision, true), &scratch)
         && opened.agrees_with(&archive, revision) == Ok(true)
     {
         (backup, archive) = (other, opened);
@@ -126,14 +126,22 @@ impl Catalogue {
     }
 
     /// Opens a backup that covers the restore point `at`, and resolves `at` to a revision. Remote files are
-    /// downloaded to `scratch`.
-    pub(super) fn find_moment(&self, at: At, scratch: &Path) -> Result<(&Backup, Archive, i64)> {
+    /// downloaded to `scratch`. If `compacts`, increments leave no more history than the cluster had then.
+    pub(super) fn find_moment(
+        &self,
+        at: At,
+        compacts: bool,
+        scratch: &Path,
+    ) -> Result<(&Backup, Archive, i64)> {
         let (backup, revision) = match at {
             At::Newest => self.newest().map(|newest| (newest, newest.revision))?,
             At::Revision(revision) => (self.backup_with(revision)?, revision),
-            At::Time(time_ms) => return self.find_time(time_ms, scratch),
+            At::Time(time_ms) => match self.find_time(time_ms, scratch)? {
+                (backup, _, revision) if compacts && !backup.increments().is_empty() => (backup, revision),
+                found => return Ok(found),
+            },
         };
-        Ok((backup, self.fetch_archive(backup, scratch)?, revision))
+        Ok((backup, self.fetch_until(backup, (revision, compacts), scratch)?, revision))
     }
 
     fn backup_with(&self, revision: i64) -> Result<&Backup> {
@@ -179,7 +187,7 @@ impl Catalogue {
                     backup.restore_point(backup.revision)
                 ),
                 Some(_) if backup.clean => " (clean: restore it by revision)".to_owned(),
-                Some(it) if it.until_ms < backup.made_ms => {
+                Some(it) if it.until_ms < backup.end_ms() => {
                     format!(" (a time selects it only up to the recovery at {})", timestamp(it.until_ms))
                 }
                 Some(_) => String::new(),

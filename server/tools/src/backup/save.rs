@@ -15,7 +15,7 @@ use tonic::Code;
 use super::catalogue::Catalogue;
 use super::checkpoints::Unusable;
 use super::copy::{Copier, CopyError};
-use super::entry::{Backup, empty};
+use super::entry::{Backup, LogStart, empty};
 use super::keys::Recipients;
 use super::meter::Progress;
 use super::sharing::with_stored_names;
@@ -53,6 +53,8 @@ pub struct SaveOptions {
     pub thin_to: Option<NonZeroUsize>,
     /// Exempts the backups made since this time from `thin_to`: milliseconds since 1970.
     pub keep_since_ms: Option<u64>,
+    /// Records where the backup ends in the cluster's log, so that a follower can extend it.
+    pub follows: bool,
     /// Overrides this host's wall clock. The function returns Unix milliseconds.
     pub wall_clock: Option<fn() -> u64>,
 }
@@ -176,6 +178,11 @@ async fn store(
         Err(CopyError::Checkpoints(error)) => return Err(unusable(error)),
         Err(CopyError::Backup(error)) => return Err(error),
     };
+    if how.follows && backup.log.is_none() {
+        return Ok(Err(
+            "the cluster was compacted or its replica sets changed during the checkpoint".to_owned()
+        ));
+    }
     let backup = backup.concealed();
     catalogue.add(backup.clone())?;
     catalogue.finish_sharing()?;
@@ -194,6 +201,10 @@ async fn prepare(
     if let Ok(opened) = remote::verify(sources, BTreeSet::new(), None).await? {
         backup.describe(&opened.archive, opened.clocks);
         how.admit(backup, catalogue)?;
+        let is_complete = |sets: &Vec<_>| *sets == backup.sets || backup.sets.is_empty() && sets.len() == 1;
+        if let Some((position, sets)) = opened.log_end.filter(|(_, sets)| how.follows && is_complete(sets)) {
+            backup.log = Some(LogStart { chain: catalogue.chain_of(backup, position.index), position, sets });
+        }
         if let Some(keep) = how.thin_to {
             catalogue.thin(keep.get(), how.keep_since_ms)?;
         }

@@ -26,6 +26,30 @@ pub(super) fn needed(error: &BackupError) -> Option<NeededSets> {
 
 /// Opens a checkpoint on one member of each replica set.
 pub(super) async fn open(client: &Client, options: &ClientOptions, sets: &NeededSets) -> Result<Vec<Source>> {
+    let chosen = choose(client, options, sets, "").await?;
+    let open = async |(set, member): &(SetId, Client)| {
+        Source::open(member, Some(*set)).await.map_err(|error| match error {
+            BackupError::Store(ClientError::Refused(status)) => {
+                let text = format!(
+                    "replica set {set} at {}: {}",
+                    member.endpoint(),
+                    status.message().trim_start_matches("keelson: ")
+                );
+                ClientError::from(Status::new(status.code(), text)).into()
+            }
+            error => error,
+        })
+    };
+    try_join_all(chosen.iter().map(open)).await
+}
+
+/// Connects to one member of each replica set. Among equals, the one at the endpoint `avoided` comes last.
+pub(super) async fn choose(
+    client: &Client,
+    options: &ClientOptions,
+    sets: &NeededSets,
+    avoided: &str,
+) -> std::result::Result<Vec<(SetId, Client)>, ClientError> {
     let cluster_id = Candidate::ask(client.clone()).await?.header.cluster_id;
     let members = client.known_members().await?;
     // If the given endpoint uses TLS, credentials must not be sent to another in plain text.
@@ -44,10 +68,11 @@ pub(super) async fn open(client: &Client, options: &ClientOptions, sets: &Needed
         }
         // Without a leader no member catches up, so the most advanced is best.
         let rank = |it: &&Candidate| {
-            if it.rank == Rank::Ready { i64::MIN } else { it.header.revision.saturating_neg() }
+            let lag = if it.rank == Rank::Ready { i64::MIN } else { it.header.revision.saturating_neg() };
+            (lag, it.client.endpoint() == avoided)
         };
         let best = found.iter().flatten().filter(is_in_set).min_by_key(rank);
-        best.map(|best| (*set, best.clone())).ok_or_else(|| {
+        best.map(|best| (*set, best.client.clone())).ok_or_else(|| {
             let reasons = found.iter().filter_map(|it| it.as_ref().err()).map(|reason| format!("\n  {reason}"));
             ClientError::Unreachable(format!(
                 "no member of replica set {set} responds, and a backup needs one of each set; start one, or add its client URL to \
@@ -56,21 +81,7 @@ pub(super) async fn open(client: &Client, options: &ClientOptions, sets: &Needed
             ))
         })
     };
-    let chosen = try_join_all(sets.iter().map(choose)).await?;
-    let open = async |(set, member): &(SetId, Candidate)| {
-        Source::open(&member.client, Some(*set)).await.map_err(|error| match error {
-            BackupError::Store(ClientError::Refused(status)) => {
-                let text = format!(
-                    "replica set {set} at {}: {}",
-                    member.client.endpoint(),
-                    status.message().trim_start_matches("keelson: ")
-                );
-                ClientError::from(Status::new(status.code(), text)).into()
-            }
-            error => error,
-        })
-    };
-    try_join_all(chosen.iter().map(open)).await
+    try_join_all(sets.iter().map(choose)).await
 }
 
 /// A reachable member that may be chosen to provide its replica set's checkpoint.

@@ -36,6 +36,9 @@ pub(super) const UNAVAILABLE: io::ErrorKind = io::ErrorKind::NetworkDown;
 /// The error kind for a request that the storage rejected, although it may serve others.
 pub(super) const REJECTED: io::ErrorKind = io::ErrorKind::PermissionDenied;
 
+/// Part of the error for a directory that another process has locked.
+pub(super) const IN_USE: &str = "is in use by another process";
+
 /// A catalogue entry as it was read: `None` if it has just been removed, `InvalidData` if it is corrupt.
 pub(super) type Entry = io::Result<Option<Backup>>;
 
@@ -60,6 +63,12 @@ pub(super) trait Storage: Send + Sync + std::fmt::Debug {
 
     /// Lists the names of all files.
     fn list(&self) -> io::Result<Vec<String>>;
+
+    /// The total length of the files whose names pass the filter `wanted`.
+    fn bytes_of(&self, wanted: &dyn Fn(&str) -> bool) -> io::Result<u64>;
+
+    /// Whether a writer has the lock of this location, which is at `path`. In S3, that of a killed one counts too.
+    fn is_locked(&self, path: &str) -> io::Result<bool>;
 
     /// Reads catalogue entries, in the order of `names`.
     fn load(&self, names: &[String]) -> io::Result<Vec<Entry>>;
@@ -102,6 +111,22 @@ impl Storage for Arc<DirDisk> {
 
     fn list(&self) -> io::Result<Vec<String>> {
         DirDisk::list(self)
+    }
+
+    fn bytes_of(&self, wanted: &dyn Fn(&str) -> bool) -> io::Result<u64> {
+        let len = |name: &String| match self.readable_len(name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+            len => len,
+        };
+        DirDisk::list(self)?.iter().filter(|name| wanted(name)).map(len).sum()
+    }
+
+    fn is_locked(&self, path: &str) -> io::Result<bool> {
+        match DirDisk::open_read_only(path.as_ref()) {
+            Ok(_) => Ok(false),
+            Err(error) if error.to_string().contains(IN_USE) => Ok(true),
+            Err(error) => Err(io::Error::other(error)),
+        }
     }
 
     fn load(&self, names: &[String]) -> io::Result<Vec<Entry>> {

@@ -109,7 +109,7 @@ impl Catalogue {
             None => {
                 // Lost members may have got further than the survivor.
                 let mut lineage = self.lineage().into_iter();
-                let before = lineage.rfind(|it| !it.standing.is_stale && it.backup.made_ms <= time_ms);
+                let before = lineage.rfind(|it| !it.standing.is_stale && it.backup.end_ms() <= time_ms);
                 if let Some(backup) = before
                     .map(|it| it.backup)
                     .filter(|backup| guesses.iter().all(|it| *it.revisions.end() < backup.revision))
@@ -125,7 +125,7 @@ impl Catalogue {
     fn search(&self, interval: &Interval<'_>, time_ms: u64, scratch: &Path) -> Result<(Archive, RevisionAt)> {
         let archive = self.fetch_archive(interval.backup, scratch)?;
         let earlier = interval.earlier.and_then(|it| Some((it.revision, it.clocks?)));
-        let at = archive.find_time_after(earlier, time_ms, interval.backup.made_ms);
+        let at = archive.find_time_after(earlier, time_ms, interval.backup.end_ms());
         Ok((archive, at.map_err(|error| BackupError::NotThere(error.to_string()))?))
     }
 
@@ -134,7 +134,7 @@ impl Catalogue {
     fn covers_until_made(&self, backup: &Backup) -> bool {
         self.newest_readable() == Some(backup)
             && !backup.lacked_quorum()
-            && backup.clocks.is_none_or(|clocks| backup.made_ms.saturating_sub(clocks.wall_ms) <= STEP_MS)
+            && backup.clocks.is_none_or(|clocks| backup.end_ms().saturating_sub(clocks.wall_ms) <= STEP_MS)
     }
 
     /// The intervals of the histories that had not been replaced by `time_ms`.
@@ -169,7 +169,8 @@ impl Interval<'_> {
 
     /// Whether the backup's log can cover `time_ms` at all.
     fn may_reach(&self, time_ms: u64) -> bool {
-        let Backup { made_ms, changed_ms, clocks, .. } = *self.backup;
+        let (made_ms, changed_ms, clocks) =
+            (self.backup.end_ms(), self.backup.changed_ms, self.backup.clocks);
         let is_reached = time_ms <= made_ms.max(changed_ms).saturating_add(DOWNTIME_MS);
         match self.earlier {
             None => is_reached,
@@ -186,7 +187,7 @@ impl Interval<'_> {
     /// Whether this backup has a predecessor, and the clock readings in their catalogue entries show no sign
     /// of a wrong clock.
     fn is_trusted(&self) -> bool {
-        let Backup { made_ms, clocks, .. } = *self.backup;
+        let (made_ms, clocks) = (self.backup.end_ms(), self.backup.clocks);
         self.earlier.is_some()
             && clocks.is_none_or(|clocks| self.is_steady() && clocks.wall_ms.abs_diff(made_ms) <= SKEW_MS)
     }
@@ -195,7 +196,7 @@ impl Interval<'_> {
     /// interval.
     fn is_steady(&self) -> bool {
         self.earlier.zip(self.lease_ms()).is_some_and(|(earlier, elapsed_ms)| {
-            [(earlier.made_ms, self.backup.made_ms), (leader_ms(earlier), leader_ms(self.backup))]
+            [(earlier.end_ms(), self.backup.end_ms()), (leader_ms(earlier), leader_ms(self.backup))]
                 .iter()
                 .all(|(start, end)| start.saturating_add(elapsed_ms).abs_diff(*end) <= STEP_MS)
         })
@@ -222,7 +223,7 @@ fn leader_ms(backup: &Backup) -> u64 {
 /// `SKEW_MS` from the host's, but has no lower limit unless a quorum confirmed the backup: the last change
 /// may be long ago.
 fn readings(backup: &Backup) -> (u64, u64) {
-    let (host_ms, leader_ms) = (backup.made_ms, leader_ms(backup));
+    let (host_ms, leader_ms) = (backup.end_ms(), leader_ms(backup));
     let lowest_ms = if backup.confirmed == Some(true) { host_ms.saturating_sub(SKEW_MS) } else { 0 };
     (leader_ms.clamp(lowest_ms, host_ms), leader_ms.clamp(host_ms, host_ms.saturating_add(SKEW_MS)))
 }

@@ -1,7 +1,9 @@
-//! `keelson backup --to DIR`: takes an incremental backup, or lists or verifies existing ones.
+//! `keelson backup --to DIR`: takes an incremental backup, follows the cluster, or lists or verifies existing
+//! backups.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
+use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,12 +11,14 @@ use std::time::Duration;
 use clap::Parser;
 use serde_json::json;
 
+use super::backup_list::{self, line};
 use super::flags::{StoreFlags, parse};
 use super::identity::IdentityFlags;
 use super::progress::{Progress, Unit};
-use super::{Failure, bytes, retention};
+use super::{Failure, bytes, output, retention};
 use crate::backup::{
-    self, Backup, BackupError, Catalogue, DataDirs, Identities, OfflineMode, Recipients, SaveOptions, Saved,
+    self, BackupError, Catalogue, DataDirs, FollowOptions, Identities, NotSaved, OfflineMode, Recipients,
+    SaveOptions, Saved,
 };
 use crate::client::{Client, ClientOptions};
 
@@ -24,6 +28,8 @@ Every backup is complete, but only files that earlier backups in the destination
 revision between the last compaction and the backup. An interrupted backup needs no cleanup; the next one reuses its files.
 The command fails, and deletes no backup, unless a restore would then have every write that was acknowledged before it began.
 
+  keelson backup --endpoints http://10.0.0.1:2379,http://10.0.0.2:2379 --to /backups/main --keep-for 7d --follow
+  keelson backup --to /backups/main --list --max-age 5m
   keelson backup --endpoints http://10.0.0.1:2379 --to /backups/main --keep 48
   keelson backup --endpoints http://10.0.0.1:2379 --to s3://backups/main --keep 48
   keelson backup --endpoints http://10.0.0.1:2379 --to s3://backups/encrypted --recipients-file public-keys.txt
@@ -44,6 +50,18 @@ struct Flags {
     /// Directory or s3://BUCKET/PREFIX that holds all backups of this cluster
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
+    /// Keep running after the backup, and add each write to the destination within 5 s. Waits while another
+    /// process writes there
+    #[arg(long, conflicts_with_all = ["list", "check", "dry_run", "from_data_dir", "clean"])]
+    #[arg(conflicts_with_all = ["allow_stale", "accept_fresh_start", "reinstate"])]
+    follow: bool,
+    /// With --follow, the time between two backups while the cluster changes. A restore replays the writes since
+    /// the last one in memory
+    #[arg(long, value_name = "DURATION", default_value = "4m", value_parser = positive, requires = "follow")]
+    backup_interval: Duration,
+    /// With --follow, serve Prometheus metrics at http://ADDRESS/metrics, for example 127.0.0.1:2383
+    #[arg(long, value_name = "ADDRESS", requires = "follow")]
+    listen_metrics: Option<SocketAddr>,
     /// Maximum transfer rate per second: a size like 50MiB, or a bare number of MB
     #[arg(long, value_name = "SIZE", value_parser = super::flags::rate)]
     rate: Option<u64>,
@@ -91,9 +109,15 @@ struct Flags {
     /// sets may be partial
     #[arg(long, requires = "from_data_dir", conflicts_with_all = ["list", "check", "keep"])]
     newest_keys: bool,
-    /// List existing backups instead of creating one
+    /// Summarize the destination and list its backups instead of creating one
     #[arg(long, conflicts_with_all = ["rate", "keep"])]
     list: bool,
+    /// With --list, print JSON
+    #[arg(long, requires = "list")]
+    json: bool,
+    /// With --list, exit with 1 if the newest data is older than this, like 5m, unless a follower is up to date
+    #[arg(long, value_name = "DURATION", value_parser = positive, requires = "list")]
+    max_age: Option<Duration>,
     /// Verify all files of the newest backup instead of creating one
     #[arg(long, conflicts_with_all = ["rate", "keep", "list"])]
     check: bool,
@@ -103,26 +127,43 @@ struct Flags {
     store: StoreFlags,
 }
 
+impl Flags {
+    fn recipients(&self) -> Result<Option<Recipients>, BackupError> {
+        let encrypts = !self.recipient.is_empty() || !self.recipients_file.is_empty();
+        encrypts.then(|| Recipients::load(&self.recipient, &self.recipients_file)).transpose()
+    }
+
+    /// The number of backups with the newest data that pruning keeps; `None` without pruning.
+    fn prune_to(&self) -> Option<usize> {
+        self.keep.map(|keep| keep as usize).max(self.keep_for.and(Some(2)))
+    }
+}
+
+fn positive(text: &str) -> Result<Duration, String> {
+    let duration = crate::config::parse_duration(text).map_err(|error| error.to_string())?;
+    if duration.is_zero() { Err("the duration must be positive".to_owned()) } else { Ok(duration) }
+}
+
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
     if flags.list || flags.check {
         let catalogue = flags.identity.open(&flags.to)?;
         warn(&catalogue);
-        return if flags.list { Ok(list(&catalogue)) } else { check(&catalogue) };
+        return if flags.list {
+            backup_list::run(&catalogue, flags.json, flags.max_age)
+        } else {
+            check(&catalogue)
+        };
     }
     flags.identity.reject("is for --check; to encrypt, pass --recipient or --recipients-file")?;
     let mut how = SaveOptions::default();
     (how.rate, how.is_clean, how.allows_stale) = (flags.rate, flags.clean, flags.allow_stale);
     (how.accepts_fresh_start, how.reinstates) = (flags.accept_fresh_start, flags.reinstate);
-    if !flags.recipient.is_empty() || !flags.recipients_file.is_empty() {
-        how.recipients = Some(Recipients::load(&flags.recipient, &flags.recipients_file)?);
-    }
+    (how.recipients, how.follows) = (flags.recipients()?, flags.follow);
     if let Some(period) = flags.keep_for {
         how.keep_for(period);
     }
-    let keep = flags.keep.map(|keep| keep as usize);
-    let prune_to = keep.max(flags.keep_for.and(Some(2)));
-    if let Some(keep) = prune_to.filter(|_| flags.dry_run) {
+    if let Some(keep) = flags.prune_to().filter(|_| flags.dry_run) {
         return Ok(dry_run(&flags.to, keep, &how)?);
     }
     reject_private_tmp(&flags.to)?;
@@ -130,17 +171,64 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     if !flags.from_data_dir.is_empty() {
         return save_offline(&flags, &how);
     }
+    if flags.prune_first {
+        // One backup must outlast a failed copy, however old it is.
+        how.thin_to = NonZeroUsize::new(flags.keep.map_or(1, |keep| keep as usize));
+    }
+    if flags.follow {
+        return Err(follow(&flags, how));
+    }
     let mut catalogue = Catalogue::open(&flags.to)?;
     catalogue.check_kind(how.recipients.is_some())?;
     warn(&catalogue);
-    if flags.prune_first {
-        // One backup must outlast a failed copy, however old it is.
-        how.thin_to = NonZeroUsize::new(keep.unwrap_or(1));
-    }
+    save(&flags, &flags.store.store(), &how, &mut catalogue).map_err(|it| Failure::failed(&it.reason))
+}
+
+/// Follows the cluster, and prints the report of each backup. Returns only with a failure.
+fn follow(flags: &Flags, mut how: SaveOptions) -> Failure {
+    let listen = |address| {
+        let failed =
+            |error| Failure::failed(&format!("--listen-metrics: cannot listen on {address}: {error}"));
+        TcpListener::bind::<SocketAddr>(address).map_err(failed)
+    };
+    let (metrics_listener, recipients) =
+        match (flags.listen_metrics.map(listen).transpose(), flags.recipients()) {
+            (Ok(listener), Ok(recipients)) => (listener, recipients),
+            (Err(failure), _) => return failure,
+            (_, Err(error)) => return error.into(),
+        };
+    let (location, cluster, backup_interval) = (&*flags.to, &flags.store.store(), flags.backup_interval);
+    let rate = flags.rate;
+    let options = FollowOptions {
+        location,
+        cluster,
+        recipients,
+        rate,
+        backup_interval,
+        metrics_listener,
+        warn: &output::warn,
+    };
+    Failure::failed(&backup::follow(options, &mut |catalogue| {
+        if let Some(period) = flags.keep_for {
+            how.keep_for(period);
+        }
+        warn(catalogue);
+        // The backup is stored, whether or not anybody reads of it.
+        save(flags, cluster, &how, catalogue).map(|text| _ = output::print(&text))
+    }))
+}
+
+/// Takes a backup from the first endpoint that can serve it, and prunes. Returns the report.
+fn save(
+    flags: &Flags,
+    cluster: &ClientOptions,
+    how: &SaveOptions,
+    catalogue: &mut Catalogue,
+) -> Result<String, NotSaved> {
     let mut progress = Progress::new();
     let mut told = |at: backup::Progress| progress.tell("copying", at.copied, Unit::Bytes(at.new));
     let before = catalogue.backups().len();
-    let Saved { backup, copied_bytes } = super::block_on(async {
+    let saving = super::block_on(async {
         // If this member lags, is cut off or has corrupt data, another may not.
         let is_retryable = |error: &BackupError| match error {
             BackupError::Store(error) => error.is_retryable(),
@@ -148,30 +236,42 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             error => error.is_corrupt_member(),
         };
         let save = async |client: &Client, options: &ClientOptions| {
-            backup::save_cluster(client, options, &mut catalogue, &how, &mut told).await
+            backup::save_cluster(client, options, catalogue, how, &mut told).await
         };
-        let (client, saved) = super::endpoints::try_each(&flags.store.store(), is_retryable, save).await?;
+        let tried = super::endpoints::try_each(cluster, is_retryable, save).await;
+        let (client, saved) = tried
+            .map_err(|error| NotSaved { reason: error.to_string(), is_transient: error.is_retryable() })?;
         let saved = saved.map_err(|error| match is_retryable(&error) {
-            true => Failure::failed(&format!(
-                "backup from {} failed: {error}; retry, or add other members to --endpoints",
-                client.endpoint()
-            )),
+            true => NotSaved {
+                reason: format!(
+                    "backup from {} failed: {error}; retry, or add other members to --endpoints",
+                    client.endpoint()
+                ),
+                is_transient: true,
+            },
             false => error.into(),
         })?;
         // A backup that may be stale must not silence the alert on missing ones.
         if !flags.allow_stale {
             report_stored(&client).await;
         }
-        Ok::<_, Failure>(saved)
-    })??;
+        Ok::<_, NotSaved>(saved)
+    });
+    let Saved { backup, copied_bytes } =
+        saving.map_err(|it| NotSaved { reason: it.text, is_transient: false })??;
     drop(progress);
     if flags.accept_fresh_start && !backup.fresh_start {
         eprintln!(
             "keelson: warning: --accept-fresh-start was not needed; remove it, or a cluster that loses its data will displace these backups"
         );
     }
-    let mut text = format!("{}, {} copied\n{}", line(&backup), bytes(copied_bytes), stale_line(&catalogue));
-    if let Some(keep) = prune_to {
+    let mut text = format!("{}, {} copied\n{}", line(&backup), bytes(copied_bytes), stale_line(catalogue));
+    if let Some(gap) = catalogue.gaps().iter().find(|gap| gap.after.made_ms == backup.made_ms) {
+        let remedy =
+            if flags.follow { "" } else { "; back up more often than clients compact, or use --follow" };
+        let _ = writeln!(text, "gap: {}, because they were compacted{remedy}", backup_list::describe(gap));
+    }
+    if let Some(keep) = flags.prune_to() {
         catalogue.prune(keep, how.keep_since_ms)?;
         let gone = before + 1 - catalogue.backups().len();
         let _ = writeln!(text, "old backups removed: {gone}");
@@ -295,7 +395,7 @@ pub(super) fn check_all(
         let report = json!({"whole": is_intact, "damages": damages, "backups": backups, "bytes": read});
         return Ok((format!("{report:#}\n"), is_intact));
     }
-    let mut text = list(&catalogue);
+    let mut text = backup_list::lines(&catalogue);
     for (file, reason) in &corrupt {
         let _ = writeln!(text, "corrupt: {}: {reason}", file.escape_debug());
     }
@@ -303,44 +403,6 @@ pub(super) fn check_all(
         if is_intact { "all intact".to_owned() } else { format!("corrupt files: {}", corrupt.len()) };
     let _ = writeln!(text, "backups: {backups}, {} read, {result}", bytes(read));
     Ok((text, is_intact))
-}
-
-fn list(catalogue: &Catalogue) -> String {
-    let fresh_start = catalogue.backups().iter().rposition(|it| it.fresh_start).unwrap_or(0);
-    let (standings, protected) = (catalogue.standings(), catalogue.protected());
-    let newest = standings.iter().rfind(|(_, standing)| !standing.is_stale).map(|(backup, _)| *backup);
-    let lines = standings.into_iter().enumerate().map(|(at, (backup, standing))| {
-        let stale = if standing.is_stale { ", stale" } else { "" };
-        let abandoned = match standing.is_abandoned {
-            true if at < fresh_start => ", predates a fresh start",
-            true if newest.is_some_and(|it| it.reinstated) => ", predates a reinstatement",
-            true if newest.is_some_and(|newest| newest.replaces(backup)) => ", predates a recovery",
-            true => ", predates a restore or a forced new cluster",
-            false => "",
-        };
-        let kept = if protected.contains(&backup) { ", never pruned" } else { "" };
-        format!("{}{stale}{abandoned}{kept}\n", line(backup))
-    });
-    lines.collect()
-}
-
-fn line(backup: &Backup) -> String {
-    let Backup { oldest, revision, .. } = backup;
-    let sets: Vec<String> = backup.sets.iter().map(ToString::to_string).collect();
-    let sets = if sets.is_empty() { String::new() } else { format!("replica sets {}, ", sets.join(" ")) };
-    let kind = match backup.offline {
-        Some(OfflineMode::NewestKeys) => "offline, newest keys, ",
-        Some(_) => "offline, ",
-        None if backup.is_clean() => "clean, ",
-        None => "",
-    };
-    let quorum = if backup.lacked_quorum() && backup.offline.is_none() { "no quorum, " } else { "" };
-    let encrypted = if backup.is_encrypted() { "encrypted, " } else { "" };
-    format!(
-        "{}  revisions {oldest} to {revision}, {sets}{kind}{quorum}{encrypted}{}",
-        backup.time(),
-        bytes(backup.bytes())
-    )
 }
 
 fn check(catalogue: &Catalogue) -> Result<String, Failure> {

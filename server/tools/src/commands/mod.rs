@@ -8,6 +8,7 @@
 //! corrupt or unreadable directory, and 2 for a usage error.
 
 mod backup;
+mod backup_list;
 mod backup_offline;
 mod bump;
 mod check;

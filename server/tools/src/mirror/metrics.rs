@@ -2,10 +2,10 @@
 
 use std::convert::Infallible;
 
-use axum::http::header::CONTENT_TYPE;
-use prometheus::core::Collector;
-use prometheus::{Gauge, IntCounter, IntCounterVec, IntGauge, Opts, Registry, TEXT_FORMAT, TextEncoder};
+use prometheus::{Gauge, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 use tokio::net::TcpListener;
+
+use crate::exporter::{add, serve};
 
 /// The mirror's Prometheus metrics.
 pub(super) struct Metrics {
@@ -20,11 +20,6 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn new() -> Metrics {
-        fn add<M: Collector + Clone + 'static>(registry: &Registry, metric: prometheus::Result<M>) -> M {
-            let metric = metric.expect("a valid name");
-            registry.register(Box::new(metric.clone())).expect("a unique name");
-            metric
-        }
         let registry = Registry::new();
         let gauge = |name: &str, help: &str| add(&registry, IntGauge::new(name, help));
         let lag = "Time since the source was last seen at a revision that the target has.";
@@ -46,17 +41,7 @@ impl Metrics {
 
     /// Serves `/metrics` on `listener`, if there is one.
     pub(super) async fn serve(&self, listener: Option<TcpListener>) -> Infallible {
-        if let Some(listener) = listener {
-            let registry = self.registry.clone();
-            let scrape = async move || {
-                let text = TextEncoder::new().encode_to_string(&registry.gather());
-                ([(CONTENT_TYPE, TEXT_FORMAT)], text.expect("every family has a name and a series"))
-            };
-            let routes = axum::Router::new().route("/metrics", axum::routing::get(scrape));
-            // It never returns: errors in accepting are retried.
-            _ = axum::serve(listener, routes).await;
-        }
-        std::future::pending().await
+        serve(&self.registry, listener).await
     }
 }
 

@@ -7,22 +7,22 @@
 //! * The replay applies no compaction to the engine. Another replica set's survivor may end at an earlier
 //!   revision, which must stay readable here.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::batch::{Decoder, Item, KIND_BATCH, Malformed};
+use engine::batch::{Decoder, Malformed};
 use engine::disk::Disk;
 use engine::log::{Entry, GroupId, Kind, Record};
 use engine::{Engine, Opened, Options};
-use sorted::VecMap;
 
 use super::super::READ_BYTES;
+use super::super::replay::{Ahead, Replay, is_batch, malformed, pass, read};
 use crate::consensus::StoredState;
 use crate::local::CommitFile;
 use crate::local::identity::Identity;
-use crate::state::{Cut, Effects, HomeState, Note, Numbering, SetNote};
-use crate::transfer::loader::{append_entries, append_records, apply_effects, body_at};
+use crate::state::HomeState;
+use crate::transfer::loader::{append_entries, append_records};
 use crate::types::{Error, HOME, Result};
 
 /// The last raft index of each term in a log.
@@ -38,8 +38,7 @@ pub(super) struct Survivor {
     /// Raft index up to which this member's home log matches the newest among the survivors. Invariant:
     /// state.index <= agreed.
     agreed: u64,
-    /// Entries of other groups that were read, and have no revisions yet.
-    ahead: VecMap<GroupId, VecDeque<Entry>>,
+    ahead: Ahead,
 }
 
 impl Survivor {
@@ -56,7 +55,7 @@ impl Survivor {
             engine,
             agreed: state.index,
             state,
-            ahead: VecMap::new(),
+            ahead: Ahead::new(),
         })
     }
 
@@ -105,22 +104,11 @@ impl Survivor {
     /// needs a write which this member lacks.
     pub(super) fn replay(&mut self, others: &[Survivor]) -> Result<()> {
         while self.state.index < self.agreed || self.extend_from(others)? {
-            for entry in self.read(HOME, self.state.index + 1)? {
-                let (cuts, adopts) = self.needs(&entry).map_err(|error| malformed(&entry, error))?;
-                let mut present = Vec::new();
-                for cut in cuts {
-                    if self.has(&cut)? {
-                        present.push(cut.group);
-                    } else if adopts || cut.revisions() > 0 {
-                        return Ok(());
-                    }
+            for entry in read(&self.engine, HOME, self.state.index + 1)? {
+                let (engine, state, ahead) = (&self.engine, &mut self.state, &mut self.ahead);
+                if !(Replay { engine, state, ahead }).apply(&entry)? {
+                    return Ok(());
                 }
-                let mut effects = pass(&mut self.state, &entry).map_err(|error| malformed(&entry, error))?;
-                if let Some(numbering) = effects.numbering.take() {
-                    self.number(numbering, &present, &mut effects)?;
-                }
-                effects.add_dictionaries_to(&self.engine);
-                apply_effects(&self.engine, effects, self.state.revision, 0);
             }
         }
         Ok(())
@@ -163,78 +151,6 @@ impl Survivor {
         Ok(false)
     }
 
-    /// Returns the cuts in the home log `entry` that cover groups of this member's set, and whether the entry
-    /// moves keys to this set.
-    fn needs(&self, entry: &Entry) -> std::result::Result<(Vec<Cut>, bool), Malformed> {
-        let (mut cuts, mut adopts) = (Vec::new(), false);
-        if is_batch(entry) {
-            let (mut batch, mut order, mut ops) =
-                (Decoder::new(entry.body.clone())?, self.state.order, Vec::new());
-            let counts = order.admit(&batch.header(), entry.term);
-            while counts && let Some(item) = batch.next_stored(&mut ops)? {
-                let Item::Note(bytes) = item else { continue };
-                match Note::decode(&bytes)? {
-                    Note::Cuts(all) => cuts = all,
-                    Note::Set(SetNote::Slice(slice)) => {
-                        adopts = slice.has_transfers() && slice.to == self.state.own_set
-                    }
-                    _ => {}
-                }
-            }
-        }
-        cuts.retain(|cut| self.state.is_local(cut.group) && cut.to.index > cut.from.index);
-        Ok((cuts, adopts))
-    }
-
-    /// Whether this member has the last entry that a cut covers, and therefore all earlier entries of that
-    /// group.
-    fn has(&self, Cut { group, to, .. }: &Cut) -> Result<bool> {
-        let is_last = |entry: &Entry| (entry.term, entry.index) == (to.term, to.index);
-        Ok(self.ahead.get(group).is_some_and(|ahead| ahead.iter().any(is_last))
-            || self.engine.log().entries(*group, to.index, to.index + 1, READ_BYTES)?.iter().any(is_last))
-    }
-
-    /// Adds to `effects` the writes that the cuts cover. Cuts of groups that are not in `present` only
-    /// advance the revision.
-    fn number(&mut self, numbering: Numbering, present: &[GroupId], effects: &mut Effects) -> Result<()> {
-        let mut revision = numbering.after;
-        for cut in numbering.cuts {
-            if !present.contains(&cut.group) {
-                revision += cut.revisions();
-                continue;
-            }
-            let (mut place, mut ahead) = (cut.from, self.ahead.remove(&cut.group).unwrap_or_default());
-            while place.index < cut.to.index {
-                let Some(entry) = ahead.pop_front() else {
-                    ahead = self.read(cut.group, place.index + 1)?.into();
-                    continue;
-                };
-                let failed = |error| malformed(&entry, error);
-                if let Some(batch) = place.pass((entry.term, entry.index), &entry.body).map_err(failed)? {
-                    revision = self
-                        .state
-                        .number(cut.group, batch, revision, body_at(&entry), false, effects)
-                        .map_err(failed)?;
-                }
-            }
-            if place != cut.to {
-                return Err(Error::Storage(format!("a cut does not match the log of group {}", cut.group)));
-            }
-            self.ahead.insert(cut.group, ahead);
-        }
-        Ok(())
-    }
-
-    /// Reads at least one log entry, starting at raft index `from`.
-    fn read(&self, group: GroupId, from: u64) -> Result<Vec<Entry>> {
-        let entries = self.engine.log().entries(group, from, u64::MAX, READ_BYTES)?;
-        if entries.first().is_some_and(|first| first.index == from) {
-            Ok(entries)
-        } else {
-            Err(missing(group, from))
-        }
-    }
-
     /// Passes all entries after raft index `last` to `each`.
     fn read_after(
         &self,
@@ -243,34 +159,11 @@ impl Survivor {
         mut each: impl FnMut(&Entry) -> std::result::Result<(), Malformed>,
     ) -> Result<()> {
         while self.engine.log().bounds(group).is_some_and(|bounds| last < bounds.last.1) {
-            for entry in self.read(group, last + 1)? {
+            for entry in read(&self.engine, group, last + 1)? {
                 each(&entry).map_err(|error| malformed(&entry, error))?;
                 last = entry.index;
             }
         }
         Ok(())
     }
-}
-
-/// Applies a home entry to `state`.
-fn pass(state: &mut HomeState, entry: &Entry) -> std::result::Result<Effects, Malformed> {
-    let (place, mut effects) = ((entry.term, entry.index), Effects::default());
-    if is_batch(entry) {
-        state.apply(place, entry.body.clone(), body_at(entry), false, &mut effects)?;
-    } else {
-        state.skip(place);
-    }
-    Ok(effects)
-}
-
-fn is_batch(entry: &Entry) -> bool {
-    entry.body.first() == Some(&KIND_BATCH)
-}
-
-fn malformed(entry: &Entry, error: Malformed) -> Error {
-    Error::Storage(format!("entry {} of group {}: {error}", entry.index, entry.group))
-}
-
-fn missing(group: GroupId, index: u64) -> Error {
-    Error::Storage(format!("entry {index} of group {group} is missing"))
 }

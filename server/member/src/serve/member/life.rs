@@ -104,6 +104,14 @@ where
     let (passwords, hashing) =
         Passwords::new(settings.auth.bcrypt_cost, store.shed_counter(None), store.cpu_shortage());
     let (checkpoints, copying) = Checkpoints::new(settings.data_dir.clone());
+    let recording = metrics.last_backup.keep_in(Arc::clone(store.engine().disk()));
+    let copying = async move {
+        tokio::select! {
+            biased;
+            never = recording => match never {},
+            () = copying => {}
+        }
+    };
     let (readers, reading) = Readers::new(store.shed_counter(Some(raft::policy::Method::Snapshot)));
     let (workers, decompressing) = Workers::new(host.spawners().len());
     let run_worker = |worker| host.run("keelson-unpack", Urgency::Behind, Box::pin(worker));

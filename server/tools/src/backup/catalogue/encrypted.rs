@@ -70,10 +70,14 @@ impl Catalogue {
         }
         // A changed header looks the same.
         self.check_crc(stored, &mut |_| ())?;
-        Err(BackupError::Folder(format!(
+        Err(self.no_identity(backup))
+    }
+
+    pub(super) fn no_identity(&self, backup: &Backup) -> BackupError {
+        BackupError::Folder(format!(
             "cannot decrypt the backup of {}: no identity matches; pass the private key of one of its recipients as --identity",
             backup.time()
-        )))
+        ))
     }
 
     /// The verified files that a new backup may share, by content ID. If a file has several copies, the

@@ -146,7 +146,8 @@ impl Catalogue {
             });
             return Err(self.unread(newer, &std::io::Error::new(error.kind(), format!("{error}{instead}"))));
         }
-        newest.ok_or_else(|| BackupError::NotThere("no backup found".to_owned()))
+        let newest = newest.ok_or_else(|| BackupError::NotThere("no backup found".to_owned()))?;
+        self.check_unbroken(newest).map(|()| newest)
     }
 
     /// The last backup and the backup with the newest data; `None` unless the last backup is stale.
@@ -205,7 +206,7 @@ impl Backup {
     }
 
     /// Whether this backup is of the same history as the earlier backup `tip`.
-    fn is_in_history_of(&self, tip: &Backup) -> bool {
+    pub(in super::super) fn is_in_history_of(&self, tip: &Backup) -> bool {
         // Members up to release 26ac069 record no fork. A lagging member has no later change than `tip`, but
         // a forced one has.
         let is_of_old_release = self.confirmed.is_none() && self.offline.is_none();

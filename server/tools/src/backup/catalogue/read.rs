@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use engine::disk::File;
-use raft::Archive;
+use raft::{Archive, LogLimit};
 use sorted::{VecMap, VecSet};
 
 use super::super::checkpoints::{Checkpoints, Unusable};
@@ -50,7 +50,8 @@ impl Catalogue {
         let names = backup.files.iter().filter(|_| self.reads_twice(backup)).map(|file| file.name.clone());
         let verified = self.checkpoints(backup, |_| true)?.verify(&names.collect());
         verified.map_err(|error| self.unusable(backup, error))?;
-        self.check_values(backup, None)
+        self.check_values(backup, None)?;
+        self.check_tail(backup)
     }
 
     /// Verifies every backup like [`Catalogue::check`], and returns the name of each corrupt file with the
@@ -74,6 +75,14 @@ impl Catalogue {
         for backup in &self.backups {
             let checked = self.check_next(backup, &mut findings, &mut count);
             self.record(checked, &mut findings)?;
+            for increment in backup.increments() {
+                self.record(self.read_increment(increment).map(drop), &mut findings)?;
+            }
+            self.record(self.check_unbroken(backup), &mut findings)?;
+            let is_readable = self.identities.is_some() || !backup.is_encrypted();
+            if is_readable && findings.corrupt.is_empty() && self.storage.is_local() {
+                self.record(self.check_tail(backup), &mut findings)?;
+            }
         }
         Ok(findings.corrupt.into_iter().collect())
     }
@@ -135,6 +144,15 @@ impl Catalogue {
             .map_err(|error| self.unusable(backup, error))
     }
 
+    /// Verifies the increments of `backup`, and in a directory also that they replay.
+    fn check_tail(&self, backup: &Backup) -> Result<()> {
+        if self.storage.is_local() && !backup.increments().is_empty() {
+            self.fetch_archive(backup, Path::new("")).map(drop)
+        } else {
+            self.read_tail(backup, backup.revision).map(drop)
+        }
+    }
+
     /// Records a corruption error from `result` in `findings`. Ignores the error for a backup that was pruned
     /// meanwhile, and returns any other error.
     fn record(&self, result: Result<()>, findings: &mut Findings<'_>) -> Result<()> {
@@ -170,14 +188,39 @@ impl Catalogue {
 
     /// Opens a backup for reading all of it. Remote files are first downloaded to `scratch`.
     pub(in super::super) fn fetch_archive(&self, backup: &Backup, scratch: &Path) -> Result<Archive> {
+        self.fetch_until(backup, (backup.revision, false), scratch)
+    }
+
+    /// Opens a backup like [`Catalogue::fetch_archive`], but replays its increments only until they exceed
+    /// `revision`. If `compacts`, the archive has no more history than the cluster had then.
+    pub(in super::super) fn fetch_until(
+        &self,
+        backup: &Backup,
+        (revision, compacts): (i64, bool),
+        scratch: &Path,
+    ) -> Result<Archive> {
         self.check_readable(backup)?;
+        // First, since a follower may soon fold them.
+        let pages = self.read_tail(backup, revision)?;
         let spool = Spool::new(scratch);
         let fetch = |file: &Stored| {
             let fetched = self.with_length(file, self.storage.fetch(&file.stored, &spool))?;
             Ok((file.name.clone(), self.decrypted(backup, file, fetched)?))
         };
         let files = backup.files.iter().map(fetch).collect::<Result<_>>()?;
-        Checkpoints::new(&backup.sets, files).open().map_err(|error| self.unusable(backup, error))
+        let checkpoints = Checkpoints::new(&backup.sets, files);
+        let opened = match backup.log_end().filter(|_| !pages.is_empty()) {
+            Some((_, end)) => {
+                checkpoints.open_extended(pages, LogLimit { index: end.index, revision, compacts })
+            }
+            None => checkpoints.open(),
+        };
+        let archive = opened.map_err(|error| self.unusable(backup, error))?;
+        if !backup.increments().is_empty() && archive.revision() < revision {
+            let reason = format!("its increments end with revision {}, not {revision}", archive.revision());
+            return Err(self.damaged(&backup.entry_name(), &reason));
+        }
+        Ok(archive)
     }
 
     /// Converts `error` to a `BackupError` that names the affected file by its stored name.

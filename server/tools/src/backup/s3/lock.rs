@@ -25,6 +25,8 @@ use crate::backup::storage::UNAVAILABLE;
 use crate::util::clock;
 
 const PREFIX: &str = "LOCK-";
+/// The start of the error for a location that another process has locked.
+pub(in crate::backup) const RUNNING: &str = "another backup is running";
 const CONTENT: &str = "keelson backup is writing here\n";
 pub(super) const REFRESH: Duration = Duration::from_secs(20);
 /// The lock expires for its holder this long after the start of its last refresh. The holder then begins no
@@ -154,9 +156,8 @@ impl Lock {
                     is_alone = false;
                 } else {
                     let seconds = (stale - age).as_secs();
-                    let text = format!(
-                        "another backup is running ({name}); if it was killed, its lock expires in {seconds} s"
-                    );
+                    let text =
+                        format!("{RUNNING} ({name}); if it was killed, its lock expires in {seconds} s");
                     return Err(io::Error::new(io::ErrorKind::ResourceBusy, text));
                 }
             }
@@ -215,6 +216,11 @@ impl Shared {
             );
         }
     }
+}
+
+/// Whether the location has a lock, which may be stale.
+pub(super) fn exists(client: &Client) -> io::Result<bool> {
+    Ok(client.list(PREFIX)?.keys().any(|name| is_lock(name)))
 }
 
 /// The error of a writer that no longer has its lock.

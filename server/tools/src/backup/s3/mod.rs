@@ -56,6 +56,7 @@ use super::spool::Spool;
 use super::storage::{Entry, REJECTED, Storage, Upload};
 use client::Client;
 use connector::Connector;
+pub(super) use lock::RUNNING;
 pub(crate) use lock::release_locks;
 use settings::NO_CHECKSUMS;
 use variables::Variables;
@@ -138,6 +139,20 @@ impl Storage for Bucket {
             Some(writer) => writer.lock().names().into_iter().cloned().collect(),
             None => self.client.list("")?.into_keys().collect(),
         })
+    }
+
+    fn bytes_of(&self, wanted: &dyn Fn(&str) -> bool) -> io::Result<u64> {
+        Ok(self
+            .client
+            .list("")?
+            .iter()
+            .filter(|(name, _)| wanted(name))
+            .map(|(_, it)| it.version.bytes)
+            .sum())
+    }
+
+    fn is_locked(&self, _: &str) -> io::Result<bool> {
+        lock::exists(&self.client)
     }
 
     fn load(&self, names: &[String]) -> io::Result<Vec<Entry>> {

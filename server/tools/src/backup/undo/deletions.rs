@@ -168,7 +168,7 @@ impl<'a> Undo<'a, '_> {
             let end = if backup.changed_ms <= until_ms {
                 backup.revision
             } else if let RevisionAt::Exactly(end) =
-                archive.find_time(until_ms, backup.made_ms).map_err(unreadable)?
+                archive.find_time(until_ms, backup.end_ms()).map_err(unreadable)?
             {
                 end
             } else {
@@ -344,7 +344,7 @@ impl<'a> Search<'a> {
 impl<'a> Span<'a, '_> {
     /// When the span ends, in Unix milliseconds.
     fn end_ms(&self) -> u64 {
-        self.backup.map_or(u64::MAX, |it| it.backup.made_ms.min(it.until_ms))
+        self.backup.map_or(u64::MAX, |it| it.backup.end_ms().min(it.until_ms))
     }
 
     /// When a deletion of this span took place, in Unix milliseconds; 0 if that is unknown.

@@ -113,7 +113,7 @@ impl<'a> Source<'a> {
         let cluster = match &self.0 {
             Kind::Cluster(cluster) => cluster,
             Kind::Backups(catalogue) => {
-                let (_, archive, revision) = catalogue.find_moment(at, &std::env::temp_dir())?;
+                let (_, archive, revision) = catalogue.find_moment(at, false, &std::env::temp_dir())?;
                 return Ok(View::Backup(Rc::new(archive), revision));
             }
         };
