@@ -85,6 +85,8 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<Option<BTreeSet<u64>>>("VOTERS.response"),
         Codec::json::<crate::types::activity::Query>("ACTIVITY"),
         Codec::json::<crate::accounting::Part>("ACTIVITY.response"),
+        Codec::json::<crate::cluster::HealthRequest>("HealthRequest"),
+        Codec::json::<crate::cluster::HealthResponse>("HealthResponse"),
         Codec::postcard::<()>("MEMBER_STATE"),
         Codec::postcard::<crate::MemberState>("MEMBER_STATE.response"),
         Codec::postcard::<()>("DISK"),

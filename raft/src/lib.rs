@@ -39,7 +39,7 @@ use raft_replication::{consensus, transport};
 
 pub use accounting::{Registration, Trace};
 pub use admission::{MemoryCharge, Urgency};
-pub use cluster::{MemberState, MemberStateError};
+pub use cluster::{MemberHealth, MemberState, MemberStateError};
 pub use consensus::{Committer, EntryKind, LogRead, LogReads};
 pub use local::{
     Division, Identity, MemberRules, Origin, StoreConfig, check_member_files, has_same_flags, is_store_file,
@@ -60,8 +60,8 @@ pub use transfer::{
 };
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{
-    Budget, Build, Bump, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberDates, Monitor, Past,
-    Result, Spawner, Task, activity, auth, is_standby, policy, ranges, request, sets, space,
+    Budget, Build, Bump, Connection, Dialer, Dialing, Error, FormatVersion, HealthDetail, Held, MemberDates,
+    Monitor, Past, Result, Spawner, Task, activity, auth, is_standby, policy, ranges, request, sets, space,
 };
 pub use watch::{
     Event, EventPieces, Events, SharedEvents, WatchAnswer, WatchCreate, WatchQuota, WatchStream,

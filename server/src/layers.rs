@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 const CRATES: [(&str, &str); 3] = [
     (
         "base",
-        "mutate util errors values runtime logging net descriptors data_dir tls protocol bolt auth client \
+        "mutate util errors values runtime logging net descriptors data_dir tls protocol bolt health auth client \
          discovery config peers settings wal import recover",
     ),
     (
@@ -15,7 +15,7 @@ const CRATES: [(&str, &str); 3] = [
         "metrics api gateway http serve::startup serve::request serve::connection serve::member serve::shard \
          serve::directory_checks serve::listeners serve::launch serve::home serve",
     ),
-    ("tools", "exporter scan leases accounts kube follow diff backup migrate mirror salvage commands"),
+    ("tools", "exporter scan leases accounts kube follow diff backup migrate mirror salvage doctor commands"),
 ];
 
 fn level(path: &[&str]) -> Option<usize> {

@@ -20,7 +20,7 @@ use super::trace::Record;
 use super::window::{Contents, Sample};
 use crate::types::activity::{
     ClientName, ClientRates, ClusterEvent, Effect, KEY_BYTES_MAX, KeyRates, MemberActivity, Query, ROWS_MAX,
-    Rates, Report, SlowRequest, Sort, WatcherLag, printable,
+    Rates, Rejections, Report, SlowRequest, Sort, WatcherLag, printable,
 };
 
 /// Maximum number of rows that a member sends per report table. It exceeds the number shown, since a row may
@@ -37,6 +37,9 @@ pub(crate) struct Part {
     prefixes: Table<String>,
     keys: Table<String>,
     clients: Table<ClientName>,
+    /// By client and prefix.
+    #[serde(skip_serializing_if = "Table::is_empty")]
+    rejections: Table<(ClientName, String)>,
     slowest: Vec<SlowRequest>,
     pub(crate) watcher_count: u64,
     pub(crate) lagging_watcher_count: u64,
@@ -59,6 +62,7 @@ impl Part {
             matching.map(|sample| (&*sample.record, rates_of(sample, contents.seconds))).collect();
         // Lease requests have no key.
         let keyed: Vec<_> = samples.iter().filter(|(record, _)| !record.key.is_empty()).copied().collect();
+        let rejected: Vec<_> = samples.iter().filter(|(record, _)| record.is_rejected).copied().collect();
         let mut slowest: Vec<_> =
             contents.slowest.iter().filter(|record| record.key.starts_with(&query.prefix)).collect();
         slowest.dyn_sort_by_key(|record| Reverse(record.duration()));
@@ -75,6 +79,9 @@ impl Part {
             prefixes: Table::new(&keyed, query.sort, |record| text(row_of(&record.key, query))),
             keys: Table::new(&keyed, query.sort, |record| text(&record.key)),
             clients: Table::new(&samples, query.sort, |record| record.sender.host_name()),
+            rejections: Table::new(&rejected, Sort::Requests, |record| {
+                (record.sender.host_name(), text(row_of(&record.key, query)))
+            }),
             slowest: slowest
                 .iter()
                 .take(query.limit as usize)
@@ -95,7 +102,15 @@ impl Part {
 /// Merges the members' `parts` into the cluster's report.
 pub(crate) fn merge(parts: Vec<Part>, query: &Query) -> Report {
     let key_rates = |(name, rates)| KeyRates { name, rates };
+    let per_second = |rates: &Rates| rank(rates, Sort::Requests);
+    let rejected = parts.iter().flat_map(|part| &part.rejections.rows);
     let mut report = Report {
+        rejected_per_second: rejected.clone().fold(0.0, |total, (_, rates)| total + per_second(rates)),
+        rejections: summed(rejected.cloned(), Sort::Requests)
+            .into_iter()
+            .take(query.limit as usize)
+            .map(|((client, prefix), rates)| Rejections { client, prefix, per_second: per_second(&rates) })
+            .collect(),
         prefixes: merge_tables(&parts, |part| &part.prefixes, query).map(key_rates).collect(),
         keys: merge_tables(&parts, |part| &part.keys, query).map(key_rates).collect(),
         clients: merge_tables(&parts, |part| &part.clients, query)
@@ -129,6 +144,10 @@ impl<N: Ord> Table<N> {
             rows.iter().skip(PART_ROWS).map(|(_, rates)| rank(rates, Sort::Requests)).fold(0.0, f64::max);
         rows.truncate(PART_ROWS);
         Table { rows, omitted }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.rows.is_empty()
     }
 }
 

@@ -33,6 +33,7 @@ pub(super) struct Record {
     /// Size of the request for a write, and otherwise of the response.
     pub(super) bytes: u64,
     pub(super) outcome: &'static str,
+    pub(super) is_rejected: bool,
     /// The time spent in each [`Phase`].
     pub(super) phases: [Duration; 4],
     /// End time, in Unix milliseconds.
@@ -73,6 +74,7 @@ impl Trace {
             sender,
             bytes: if effect == Effect::Write { bytes as u64 } else { 0 },
             outcome: "Canceled",
+            is_rejected: false,
             phases: [Duration::ZERO; 4],
             ended_ms: 0,
         };
@@ -94,6 +96,11 @@ impl Trace {
     /// request counts as `Canceled`.
     pub fn set_outcome(&self, outcome: &'static str) {
         self.update(|running| running.record.outcome = outcome);
+    }
+
+    /// Records that a rate limit, a quota or overload rejected the request.
+    pub fn set_rejected(&self) {
+        self.update(|running| running.record.is_rejected = true);
     }
 
     pub(crate) fn enter(&self, phase: Phase) {

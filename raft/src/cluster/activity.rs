@@ -9,13 +9,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::KeyRange;
 use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
 
 use super::events::{EventLog, member_name};
+use super::health::HealthRequest;
 use crate::accounting::{Part, Recorder, TICK, merge};
 use crate::replica::AppliedState;
 use crate::transport::{Lane, Links, kinds};
 use crate::types::activity::{DEPTH_MAX, KEY_BYTES_MAX, Query, ROWS_MAX, Report, WatcherLag, printable};
-use crate::types::{Boxed, boxed};
+use crate::types::{Boxed, Counters, boxed};
 use crate::watch::{Lag, Sources};
 
 /// Timeout for the other members' responses.
@@ -28,6 +30,8 @@ pub(crate) struct Activity {
     pub(crate) watches: Arc<Sources>,
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) links: Arc<Links>,
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) wall_clock: fn() -> u64,
 }
 
 impl Activity {
@@ -44,11 +48,12 @@ impl Activity {
     pub(crate) fn gather<'a>(&'a self, query: &'a Query) -> Boxed<'a, Report> {
         boxed(async move {
             let query = &clamped(query);
+            let request = &Bytes::from(serde_json::to_vec(query).expect("plain data"));
             self.events.tick();
             let others =
                 self.applied.members().into_iter().filter(|member| member.id != self.links.us.member_id);
             let mut parts = join_all(others.map(|member| async move {
-                let part = self.request(member.id, query).await;
+                let part = self.request(member.id, request.clone()).await;
                 part.unwrap_or_else(|reason| {
                     Part::missing(member.id, member_name(member.id, &member.name), reason)
                 })
@@ -61,6 +66,9 @@ impl Activity {
 
     /// Responds to [`kinds::ACTIVITY`]; `None` if the request is malformed.
     pub(crate) async fn serve(&self, request: &[u8]) -> Option<Bytes> {
+        if let Ok(HealthRequest { health }) = serde_json::from_slice(request) {
+            return Some(serde_json::to_vec(&self.own_health(health).await).expect("plain data").into());
+        }
         let query = clamped(&serde_json::from_slice(request).ok()?);
         self.events.tick();
         Some(serde_json::to_vec(&self.own_part(&query).await).expect("plain data").into())
@@ -76,14 +84,13 @@ impl Activity {
         part
     }
 
-    /// Requests another member's activity report. The error says why it is missing.
-    async fn request(&self, member: u64, query: &Query) -> Result<Part, String> {
+    /// Sends a request to another member. The error says why there is no response.
+    pub(super) async fn request<T: DeserializeOwned>(&self, member: u64, body: Bytes) -> Result<T, String> {
         if self.links.connected_since(member).is_none() {
             return Err("not connected".to_owned());
         }
-        let body = vec![serde_json::to_vec(query).expect("plain data").into()];
         let link = self.links.to(member, Lane::Requests);
-        let response = tokio::time::timeout(TIMEOUT, link.call(kinds::ACTIVITY, body)).await;
+        let response = tokio::time::timeout(TIMEOUT, link.call(kinds::ACTIVITY, vec![body])).await;
         let response = response.map_err(|_| format!("no response within {} s", TIMEOUT.as_secs()))?;
         let response = response.map_err(|error| error.to_string())?;
         serde_json::from_slice(&response).map_err(|_| "it rejected the request; see its log".to_owned())

@@ -22,6 +22,7 @@ use crate::local::StoreConfig;
 use crate::remote::Remote;
 use crate::replica::AppliedState;
 use crate::state::Placement;
+use crate::transport::Links;
 use crate::types::Counters;
 use crate::types::FormatVersion;
 use crate::types::activity::{ClusterEvent, KEY_BYTES_MAX, NAME_BYTES_MAX, ROWS_MAX, printable};
@@ -40,6 +41,7 @@ pub(crate) struct EventLog {
     groups: Arc<GroupSet>,
     counters: Arc<Counters>,
     remote: Arc<Remote>,
+    links: Arc<Links>,
     /// The cluster state that was observed at the last tick.
     facts: Mutex<Facts>,
     /// Recent cluster events, oldest first.
@@ -52,6 +54,8 @@ struct Facts {
     leaders: VecMap<GroupId, Option<(u64, u64)>>,
     /// Each member's name and whether it is a learner, by member ID.
     members: VecMap<u64, (String, bool)>,
+    /// Whether each peer is connected. One that has never been connected is left out.
+    peers: VecMap<u64, bool>,
     alarms: VecMap<Alarm, ()>,
     /// The owner of each range, by its first key.
     ranges: VecMap<Bytes, GroupId>,
@@ -70,6 +74,7 @@ impl EventLog {
         groups: Arc<GroupSet>,
         counters: Arc<Counters>,
         remote: Arc<Remote>,
+        links: Arc<Links>,
     ) -> EventLog {
         let log = EventLog {
             config,
@@ -77,6 +82,7 @@ impl EventLog {
             groups,
             counters,
             remote,
+            links,
             facts: Mutex::default(),
             events: Mutex::default(),
         };
@@ -90,7 +96,7 @@ impl EventLog {
     pub(crate) fn tick(&self) {
         // Locked first, so that observations are compared in the order in which they were made.
         let mut facts = self.facts.lock();
-        let new = self.observe();
+        let new = Facts { peers: self.peers(&facts.peers), ..self.observe() };
         for (kind, text) in changes(&facts, &new, &self.own_name()) {
             self.add(kind, text);
         }
@@ -115,6 +121,13 @@ impl EventLog {
         member_name(self.config.member.id, &self.config.member.name)
     }
 
+    fn peers(&self, before: &VecMap<u64, bool>) -> VecMap<u64, bool> {
+        let peers = self.applied.member_ids().into_iter().filter(|id| *id != self.config.member.id);
+        let peers = peers.map(|id| (id, self.links.connected_since(id).is_some()));
+        peers.filter(|(id, is_connected)| *is_connected || before.contains_key(id)).collect()
+    }
+
+    /// All facts but `peers`, which depend on the earlier ones.
     fn observe(&self) -> Facts {
         let leaders = self.groups.all().into_iter().map(|group| {
             let status = group.reported_status();
@@ -127,6 +140,7 @@ impl EventLog {
         Facts {
             leaders: leaders.collect(),
             members: members.map(|member| (member.id, (member.name, member.is_learner))).collect(),
+            peers: VecMap::new(),
             alarms: self.applied.alarms().into_iter().map(|alarm| (alarm, ())).collect(),
             ranges,
             placement: Some(self.applied.placement()),
@@ -166,16 +180,23 @@ fn changes(old: &Facts, new: &Facts, observer: &str) -> Vec<(&'static str, Strin
         };
         events.push(("member", format!("member {} {what}", name(*id))));
     }
+    for (id, before, after) in differences(&old.peers, &new.peers) {
+        if let (Some(_), Some(is_connected)) = (before, after) {
+            let state = if *is_connected { "reachable again" } else { "unreachable" };
+            events.push(("peer", format!("member {} is {state}", name(*id))));
+        }
+    }
     for (group, before, after) in differences(&old.leaders, &new.leaders) {
         if before.is_none() && !old.leaders.is_empty() {
             events.push(("group", format!("group {group} was added")));
         }
+        let subject = if new.leaders.len() > 1 { format!("group {group}") } else { "the cluster".to_owned() };
         events.push(match after {
             None => ("group", format!("group {group} was retired")),
             Some(Some((leader, term))) => {
-                ("election", format!("{} leads group {group} in term {term}", name(*leader)))
+                ("election", format!("{} leads {subject} in term {term}", name(*leader)))
             }
-            Some(None) if before.is_some() => ("election", format!("group {group} has no leader")),
+            Some(None) if before.is_some() => ("election", format!("{subject} has no leader")),
             Some(None) => continue,
         });
     }
@@ -243,16 +264,21 @@ mod tests {
         let old = Facts {
             leaders: [(0, Some((1, 2))), (1, Some((1, 2)))].into(),
             members: [(1, ("a".to_owned(), false)), (2, ("b\x1b".to_owned(), true))].into(),
+            peers: [(2, true), (3, false)].into(),
             ranges: [(Bytes::new(), 0), ("m".into(), 0)].into(),
             ..Facts::default()
         };
         type Change = fn(&mut Facts);
-        let table: [(Change, &[&str]); 13] = [
+        let table: [(Change, &[&str]); 17] = [
             (|_| {}, &[]),
             (|new| _ = new.leaders.insert(0, Some((2, 3))), &[r"b\x1b leads group 0 in term 3"]),
             (|new| _ = new.leaders.insert(0, None), &["group 0 has no leader"]),
             (|new| _ = new.leaders.insert(2, None), &["group 2 was added"]),
             (|new| _ = new.leaders.remove(&1), &["group 1 was retired"]),
+            (|new| new.leaders = [(0, None)].into(), &["the cluster has no leader", "group 1 was retired"]),
+            (|new| _ = new.peers.insert(2, false), &[r"member b\x1b is unreachable"]),
+            (|new| _ = new.peers.insert(3, true), &["member 3 is reachable again"]),
+            (|new| _ = new.peers.insert(4, true), &[]),
             (|new| _ = new.members.insert(0xc, (String::new(), true)), &["member c was added as a learner"]),
             (|new| _ = new.members.insert(2, ("b".to_owned(), false)), &["member b was promoted"]),
             (|new| _ = new.members.remove(&1), &["member a was removed"]),

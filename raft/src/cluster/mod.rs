@@ -14,7 +14,8 @@
 //! * `lag` detects that this member has fallen behind the majority. `outages` finds unresponsive replica
 //!   sets. `standby_lag` measures how far the standbys are behind.
 //! * `rivals` finds a second cluster that was recovered from the same one.
-//! * `activity` gathers client request statistics from all members.
+//! * `activity` gathers client request statistics from all members, and `health` their reports about
+//!   themselves.
 //! * `events` records recent elections, alarms and other changes. `set_events` adds the changes of replica
 //!   sets and the range moves between them.
 //!
@@ -27,6 +28,7 @@ mod compare;
 mod dictionaries;
 mod disk_guard;
 mod events;
+mod health;
 mod lag;
 mod leaders;
 mod members;
@@ -53,6 +55,9 @@ pub(crate) use disk_guard::DiskGuard;
 #[cfg(test)]
 pub(crate) use disk_guard::DiskReport;
 pub(crate) use events::EventLog;
+pub use health::MemberHealth;
+#[cfg(test)]
+pub(crate) use health::{HealthRequest, HealthResponse};
 pub(crate) use lag::LagMonitor;
 #[cfg(test)]
 pub(crate) use leaders::Reachability;

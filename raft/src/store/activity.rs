@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use super::Store;
 use crate::accounting::{Phase, Registration, Trace};
-use crate::types::Result;
+use crate::cluster::MemberHealth;
 use crate::types::activity::{Query, Report, ResourceWrites, Subject};
+use crate::types::{HealthDetail, Result};
 
 impl Store {
     /// Reports the requests, watchers and events of all members. Needs no leader, and waits at most 2 s for
@@ -19,6 +20,20 @@ impl Store {
     pub async fn activity(&self, query: &Query) -> Result<Report> {
         self.check_root()?;
         Ok(self.parts.peer_service.activity.gather(query).await)
+    }
+
+    /// The health of this member, and of all others if `with_peers`, by member ID. Needs no leader, and takes
+    /// at most 2 s. An inner error says why a member's health is unknown.
+    ///
+    /// # Errors
+    /// [`crate::Error::PermissionDenied`] for all but root.
+    pub async fn member_health(
+        &self,
+        detail: HealthDetail,
+        with_peers: bool,
+    ) -> Result<Vec<(u64, std::result::Result<MemberHealth, String>)>> {
+        self.check_root()?;
+        Ok(self.parts.peer_service.activity.gather_health(detail, with_peers).await)
     }
 
     /// The writes that this member has received, by Kubernetes resource.

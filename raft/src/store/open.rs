@@ -515,10 +515,13 @@ impl Base {
                 paths.groups.clone(),
                 self.counters.clone(),
                 paths.remote.clone(),
+                self.links.clone(),
             ),
             watches: paths.watch_sources.clone(),
             applied: self.applied.clone(),
             links: self.links.clone(),
+            counters: self.counters.clone(),
+            wall_clock: self.config.wall_clock,
         })
     }
 }

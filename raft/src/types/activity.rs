@@ -88,6 +88,10 @@ pub struct Report {
     pub keys: Vec<KeyRates>,
     /// Request rates by user, IP address and user agent.
     pub clients: Vec<ClientRates>,
+    /// Requests per second that a rate limit, a quota or overload rejected. Members of 0.1.6 report none.
+    pub rejected_per_second: f64,
+    /// Those requests by client and prefix.
+    pub rejections: Vec<Rejections>,
     /// The slowest requests sampled in the last minute.
     pub slowest: Vec<SlowRequest>,
     /// Number of watchers that match the query.
@@ -153,6 +157,16 @@ pub struct ClientRates {
     pub rates: Rates,
 }
 
+/// The rejected requests of one client under one prefix.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[allow(missing_docs, reason = "the names say it")]
+pub struct Rejections {
+    pub client: ClientName,
+    pub prefix: String,
+    pub per_second: f64,
+}
+
 /// Identifies the client that sent a request. Unknown fields are empty.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -163,6 +177,16 @@ pub struct ClientName {
     pub address: String,
     /// The user agent of the connection's first request.
     pub user_agent: String,
+}
+
+impl std::fmt::Display for ClientName {
+    /// Formats `user@address (user agent)`, without the unknown parts.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let ClientName { user, address, user_agent } = self;
+        let user = if user.is_empty() { String::new() } else { format!("{user}@") };
+        let user_agent = if user_agent.is_empty() { String::new() } else { format!(" ({user_agent})") };
+        write!(f, "{user}{}{user_agent}", if address.is_empty() { "local" } else { address })
+    }
 }
 
 /// A slow request, with its duration by phase.
@@ -223,8 +247,8 @@ pub struct WatcherLag {
 pub struct ClusterEvent {
     /// Time of the first observation, in Unix milliseconds.
     pub time_ms: u64,
-    /// `start`, `install`, `election`, `alarm`, `outage`, `member`, `range`, `group`, `version`, `policy` or
-    /// `repair`.
+    /// `start`, `install`, `election`, `alarm`, `outage`, `member`, `peer`, `range`, `group`, `set`, `move`,
+    /// `version`, `policy` or `repair`.
     pub kind: String,
     /// A human-readable description.
     pub text: String,

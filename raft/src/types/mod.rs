@@ -18,6 +18,6 @@ pub(crate) use raft_base::types::{
     Spawners, TxnId, Write, boxed, codec, dictionary, interval, is_majority, path_of, resource_of_key, spawn,
 };
 pub use raft_base::types::{
-    Budget, Build, Bump, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberDates, Monitor, Past,
-    Result, Spawner, Task, auth, is_standby, request,
+    Budget, Build, Bump, Connection, Dialer, Dialing, Error, FormatVersion, HealthDetail, Held, MemberDates,
+    Monitor, Past, Result, Spawner, Task, auth, is_standby, request,
 };

@@ -52,7 +52,9 @@ def check_offenders(page: Page) -> None:
         ("quotas", offenders.WATCHED_PREFIX),
     ]:
         expect(first_row(page, table)).to_contain_text(want)
-    expect(page.locator("#tiles")).to_contain_text("Healthy")
+    expect(page.locator("#findings tr", has_text="watcher-lagging")).to_contain_text(offenders.STALLED_WATCHER)
+    expect(page.locator("#findings tr", has_text="prefix-quota")).to_contain_text(offenders.WATCHED_PREFIX)
+    expect(page.locator("#tiles")).to_contain_text("Needs attention")
     expect(page.locator("#members tbody tr")).to_have_count(3)
     expect(page.locator("#groups tbody tr")).to_have_count(3)
     expect(page.locator("#events tbody tr").first).to_be_visible()
@@ -127,12 +129,14 @@ def check_missing_member(page: Page, pid: int, screenshot: Path) -> None:
     os.kill(pid, signal.SIGSTOP)
     try:
         expect(page.locator("#members tr", has_text="m3")).to_contain_text("did not respond")
+        expect(first_row(page, "findings")).to_contain_text(re.compile("critical: quorum-at-risk.*m3"))
         expect(page.locator("#activity .problem")).to_contain_text("Not included: m3")
         expect(page.locator("#events")).to_contain_text("election")
         page.screenshot(path=screenshot, full_page=True)
     finally:
         os.kill(pid, signal.SIGCONT)
-    expect(page.locator("#tiles")).to_contain_text("Healthy")
+    expect(page.locator("#findings")).not_to_contain_text("quorum-at-risk")
+    expect(page.locator("#tiles")).to_contain_text("3 of 3 members report")
 
 
 def check_lost_connection(page: Page) -> None:

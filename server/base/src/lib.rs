@@ -6,7 +6,8 @@
 //! 2. [`runtime`]: threads and executors; [`logging`]: log lines and traces.
 //! 3. `net`: outgoing connections; [`descriptors`]: the file descriptor budget for accepted connections;
 //!    [`data_dir`]: checks, creates and locks the data directory.
-//! 4. [`tls`]: certificates; [`protocol`]: messages, status codes and limits; [`bolt`]: etcd's database format.
+//! 4. [`tls`]: certificates; [`protocol`]: messages, status codes and limits; [`bolt`]: etcd's database format;
+//!    [`health`]: the rules of `keelson doctor`.
 //! 5. [`auth`]: authentication; [`client`]: a client of etcd's API; [`discovery`]: finds the initial members.
 //! 6. [`config`]: flags, environment and file; [`peers`]: connections to other members.
 //! 7. [`settings`]: the validated configuration that a member starts with.
@@ -23,6 +24,7 @@ pub mod data_dir;
 pub mod descriptors;
 pub mod discovery;
 pub mod errors;
+pub mod health;
 pub mod import;
 pub mod logging;
 #[cfg(test)]

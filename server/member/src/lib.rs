@@ -19,6 +19,6 @@ mod mutate;
 pub mod serve;
 
 use server_base::{
-    auth, bolt, config, data_dir, descriptors, discovery, errors, import, logging, peers, protocol, recover,
-    runtime, settings, tls, util, values,
+    auth, bolt, config, data_dir, descriptors, discovery, errors, health, import, logging, peers, protocol,
+    recover, runtime, settings, tls, util, values,
 };

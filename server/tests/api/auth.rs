@@ -209,6 +209,7 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
         "Backups/Checkpoint", groups::CheckpointRequest::default(), NOBODY, "all that there is";
         "Versions/VersionList", groups::VersionListRequest {}, ANYBODY, "like the list of members";
         "Activity/Top", groups::TopRequest::default(), NOBODY, "it names keys and clients";
+        "Activity/Diagnose", groups::DiagnoseRequest::default(), NOBODY, "it has the flags, and names keys and clients";
         "Policies/PolicyGet", groups::PolicyGetRequest {}, NOBODY, "it names users and prefixes";
         "Policies/PolicySet", groups::PolicySetRequest { policy: "{}".into(), dry_run: false }, NOBODY, "limits";
     }

@@ -100,6 +100,7 @@ pub fn settings(data_dir: &Path) -> Settings {
         engine: engine::Options::default(),
         shards_max: 2,
         signals: false,
+        flags: Default::default(),
     }
 }
 

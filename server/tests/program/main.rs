@@ -17,6 +17,7 @@ mod commands;
 mod connections;
 mod corruption;
 mod discovery;
+mod doctor;
 mod encrypted_backups;
 mod endpoints;
 mod files;

@@ -14,8 +14,15 @@ use crate::common::program::{READY, keelson, port, run_at, succeeds};
 use crate::common::single::Single;
 use crate::common::{Connection, Page, eventually, local, page_with, soon, until};
 
-const DATA: [&str; 6] =
-    ["/api/cluster", "/api/sets", "/api/ranges", "/api/samples", "/api/space", "/api/activity"];
+const DATA: [&str; 7] = [
+    "/api/cluster",
+    "/api/findings",
+    "/api/sets",
+    "/api/ranges",
+    "/api/samples",
+    "/api/space",
+    "/api/activity",
+];
 /// Names and passwords.
 const USERS: [(&str, &str); 2] = [("root", "root"), ("alice", "alice")];
 const LOCAL: (&str, &str) = ("host", "localhost");

@@ -25,7 +25,7 @@ use crate::common::hosts::Hosts;
 use crate::common::kv::{op, put, put_op, range, txn_of, watch_of, watch_request};
 use crate::common::program::{fails, keelson, succeeds};
 use crate::common::single::Single;
-use crate::common::{local, page, soon, within};
+use crate::common::{local, page, soon, topology, within};
 
 fn top(port: u16, words: &[&str]) -> Command {
     let mut command = keelson(&["top".to_owned(), format!("--endpoints=127.0.0.1:{port}")]);
@@ -114,9 +114,9 @@ async fn offenders_on_other_members_come_first_and_a_silent_member_is_named() {
     assert_eq!(report(ports[0], &["--sort=reads"])["prefixes"][0]["name"], "/registry/");
 
     let table = text(ports[0], &["/registry/pods/"]);
-    for part in
-        ["Watchers: 1, 1 lagging", "  /registry/pods/bad/\n", r"good/\x1b[2J\xff", "leads group 0 in term"]
-    {
+    let leads =
+        if topology::flags().is_empty() { "leads the cluster in term" } else { "leads group 0 in term" };
+    for part in ["Watchers: 1, 1 lagging", "  /registry/pods/bad/\n", r"good/\x1b[2J\xff", leads] {
         assert!(table.contains(part), "no {part:?} in:\n{table}");
     }
     let metrics = page(local(ports[1]), "GET", "/metrics").await.text;

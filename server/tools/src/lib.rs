@@ -6,7 +6,7 @@
 //! 2. [`follow`]: a watch of all changes of another store.
 //! 3. [`migrate`]: copy a running etcd into a new data directory; [`mirror`]: replicate the changes back.
 //! 4. [`diff`]: what changed between two revisions.
-//! 5. `salvage`: create a data directory from the intact parts of a corrupt one.
+//! 5. `salvage`: create a data directory from the intact parts of a corrupt one. `doctor`: examine a cluster.
 //! 6. [`commands`]: parses the flags of each subcommand, and prints its result.
 //!
 //! `scan` reads key ranges, and `kube` reads Kubernetes objects, for `diff` and `backup`. `leases` reads a
@@ -17,6 +17,7 @@ mod accounts;
 pub mod backup;
 pub mod commands;
 pub mod diff;
+mod doctor;
 mod exporter;
 pub mod follow;
 mod kube;
@@ -30,5 +31,5 @@ mod salvage;
 mod scan;
 
 use server_base::{
-    bolt, client, config, data_dir, errors, import, logging, protocol, recover, settings, tls, util,
+    bolt, client, config, data_dir, errors, health, import, logging, protocol, recover, settings, tls, util,
 };

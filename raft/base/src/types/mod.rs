@@ -53,7 +53,7 @@ pub use error::{Error, Result};
 pub use frames::Frames;
 pub use kubernetes::{Resource, resource_of_key};
 pub use lock::{Lock, TxnId};
-pub use monitor::{MemberDates, Monitor};
+pub use monitor::{HealthDetail, MemberDates, Monitor};
 pub use range_rules::path_of;
 pub use reply::{Reply, Settled};
 pub use spawner::{End, Spawner, Spawners, Task, spawn};

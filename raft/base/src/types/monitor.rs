@@ -12,6 +12,22 @@ pub trait Monitor: std::fmt::Debug + Send + Sync {
 
     /// This member's dates, for `raft::Store::member_states` on any member.
     fn dates(&self) -> MemberDates;
+
+    /// A raft group has replaced its leader in `term`, without a leadership transfer.
+    fn elected(&self, group: u32, term: u64);
+
+    /// This member's report for `raft::Store::member_health` on any member; `None` while it shuts down.
+    fn health(&self, detail: HealthDetail) -> Option<String>;
+}
+
+/// How much a member reports about its health.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HealthDetail {
+    /// What the findings need.
+    Findings,
+    /// Also what a bug report needs.
+    Bundle,
 }
 
 /// When a member was backed up, and when its certificates expire, in Unix seconds.

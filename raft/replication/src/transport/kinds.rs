@@ -52,6 +52,7 @@ pub const QUOTA_SHARES: u8 = 52;
 /// `Option<WatchResponse>`.
 pub const WATCH: u8 = 30;
 /// Requests a member's client activity: an `activity::Query`. The response is a `Part`. Both are JSON.
+/// It also carries a `HealthRequest`.
 pub const ACTIVITY: u8 = 42;
 /// Requests a member's revision and disk usage. The response is a `MemberState`.
 pub const MEMBER_STATE: u8 = 44;

@@ -90,10 +90,24 @@ impl Endpoint {
 
     /// Connects, and completes the TLS handshake if there is one.
     pub(super) async fn dial(&self, tls: Option<&Arc<ClientConfig>>) -> io::Result<Box<dyn Stream>> {
+        self.secure(self.connect().await?, tls).await
+    }
+
+    /// The first half of [`Endpoint::dial`], which succeeds even if the server's process hangs.
+    pub(super) async fn connect(&self) -> io::Result<Box<dyn Stream>> {
         let stream: Box<dyn Stream> = match &self.address {
             Address::Socket(path) => Box::new(UnixStream::connect(path).await?),
             Address::Port(port) => Box::new(crate::net::dial::tcp(None, &self.host, *port).await?),
         };
+        Ok(stream)
+    }
+
+    /// The second half: the TLS handshake, if there is one.
+    pub(super) async fn secure(
+        &self,
+        stream: Box<dyn Stream>,
+        tls: Option<&Arc<ClientConfig>>,
+    ) -> io::Result<Box<dyn Stream>> {
         if !self.is_secure {
             return Ok(stream);
         }

@@ -5,7 +5,7 @@
 //!
 //! `choice` picks one of the endpoints. A client has one connection and does not reconnect. `failover` adds time
 //! limits, reconnection and retries, and `continuity` keeps it from reconnecting to another history. `standby`
-//! adds a standby to a cluster.
+//! adds a standby to a cluster, and `page` fetches an HTTP page.
 
 mod choice;
 mod connection;
@@ -14,6 +14,7 @@ mod diagnosis;
 mod endpoint;
 mod failover;
 mod options;
+mod page;
 mod standby;
 
 use std::sync::Arc;
@@ -29,6 +30,7 @@ pub use connection::Connection;
 pub use failover::{Failover, REQUEST_TIMEOUT, within};
 pub use keelson_proto::rpc;
 pub use options::ClientOptions;
+pub use page::{PageError, page};
 use rpc::etcdserverpb::auth_client::AuthClient;
 use rpc::etcdserverpb::cluster_client::ClusterClient;
 use rpc::etcdserverpb::kv_client::KvClient;

@@ -22,6 +22,8 @@ pub(crate) struct CommandLine {
     pub(crate) given: Vec<Given>,
     /// Help was asked for; nothing after that word has been read.
     pub(crate) help: bool,
+    /// That word was `-h`.
+    pub(crate) is_help_brief: bool,
     /// The first word that belongs to no flag.
     pub(crate) stray: Option<String>,
     /// Names that are accepted and ignored.
@@ -55,7 +57,7 @@ pub(crate) fn split(words: impl Iterator<Item = OsString>) -> Result<CommandLine
             None => (body, None),
         };
         if matches!(name, "h" | "help") {
-            line.help = true;
+            (line.help, line.is_help_brief) = (true, name == "h");
             break;
         }
         if IGNORED.contains(&name) {

@@ -11,6 +11,7 @@ use super::support::no_effect_reason;
 
 /// The subcommands of the binary, each with a line of help.
 pub const COMMANDS: &[(&str, &str)] = &[
+    ("doctor", "Show what is wrong with the cluster, and what to do"),
     ("backup", "Back up a running member, incrementally"),
     ("restore", "Restore a data directory or a key prefix from a backup, at any revision or time"),
     ("recover", "Make the stopped survivor of a lost quorum a cluster of one"),
@@ -62,13 +63,50 @@ Sizes accept units (8GiB, 16Mi, 1.5GB). Durations are written as 500ms, 1h30m or
 Commands (run `keelson help COMMAND` for the flags of each):
 ";
 
+/// The flags that a first cluster needs, each with its kind of value and a line of help.
+const FIRST_FLAGS: [(&str, &str); 20] = [
+    ("name NAME", "Name of this member"),
+    ("data-dir DIR", "Directory for its data"),
+    ("listen-client-urls URLS", "Where it listens for clients"),
+    ("advertise-client-urls URLS", "Where clients reach it"),
+    ("listen-peer-urls URLS", "Where it listens for the other members"),
+    ("initial-advertise-peer-urls URLS", "Where the other members reach it"),
+    ("initial-cluster NAME=URL,...", "All members, with their peer URLs"),
+    ("initial-cluster-state STATE", "new to found a cluster, existing to join one"),
+    ("initial-cluster-token TOKEN", "A name that is unique to this cluster"),
+    ("cert-file FILE", "Certificate of the client port"),
+    ("key-file FILE", "Its private key"),
+    ("trusted-ca-file FILE", "CA of the clients' certificates"),
+    ("client-cert-auth", "Authenticate clients by their certificates"),
+    ("peer-cert-file FILE", "Certificate of the peer port"),
+    ("peer-key-file FILE", "Its private key"),
+    ("peer-trusted-ca-file FILE", "CA of the members' certificates"),
+    ("peer-client-cert-auth", "Authenticate members by their certificates"),
+    ("quota-backend-bytes SIZE", "Limit of the database's size"),
+    ("auto-compaction-retention TIME", "How long history is kept"),
+    ("config-file FILE", "Read all settings from this YAML file instead"),
+];
+
+/// The text of `-h`.
+pub(crate) fn brief() -> String {
+    let mut text =
+        introduction() + "\nFlags for a first cluster (`keelson --help` lists all, with their defaults):\n";
+    for (flag, about) in FIRST_FLAGS {
+        // Writing to a String cannot fail.
+        let _ = writeln!(text, "  --{flag:<34}{about}");
+    }
+    text
+}
+
+fn introduction() -> String {
+    COMMANDS
+        .iter()
+        .fold(INTRODUCTION.to_owned(), |text, (name, about)| text + &format!("  {name:<10}{about}\n"))
+}
+
 /// The text of `--help`.
 pub(crate) fn help() -> String {
-    let mut text = INTRODUCTION.to_owned();
-    for (name, about) in COMMANDS {
-        // Writing to a String cannot fail.
-        let _ = writeln!(text, "  {name:<10}{about}");
-    }
+    let mut text = introduction();
     let command = Flags::command();
     let mut sections: Vec<&str> = Vec::new();
     for section in command.get_arguments().filter_map(clap::Arg::get_help_heading) {
@@ -157,6 +195,18 @@ mod tests {
         .collect();
         assert!(order.is_sorted(), "{order:?}");
         assert!(text.lines().all(|line| line.chars().count() <= 120), "wrapped");
+    }
+
+    #[test]
+    fn brief_help_has_real_flags_and_every_command() {
+        let (brief, all) = (brief(), help());
+        for (flag, _) in FIRST_FLAGS {
+            let name = flag.split(' ').next().expect("a name");
+            assert!(all.contains(&format!("\n  --{name} '")), "--{name} is no flag");
+        }
+        assert_eq!(brief.matches("\n  --").count(), 20);
+        assert!(COMMANDS.iter().all(|(name, _)| brief.contains(&format!("\n  {name} "))), "{brief}");
+        assert!(brief.lines().count() < 60, "{brief}");
     }
 
     #[test]

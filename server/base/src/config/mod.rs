@@ -4,7 +4,7 @@
 //! written), `argv`, `environment` and `file` with `yaml` (the three sources), `support` (what has no effect), `guards` (what protects
 //! something), `addresses`, `default_dir`, `discovery`, `sets`, `tls` and
 //! `validate` (rules between values), `settings` (the result), `notice` (what is told of it), `bootstrap` and `ids` (a
-//! first start), `resolver` (comparing URLs), `help`.
+//! first start), `resolver` (comparing URLs), `shown` (flags without secrets), `help`.
 //!
 //! A flag wins over its variable, a variable over the default. With a configuration file, flags and variables are
 //! ignored, and the file must have the restrictions among them.
@@ -36,6 +36,7 @@ mod notice;
 mod resolver;
 mod sets;
 mod settings;
+mod shown;
 mod support;
 mod tls;
 mod validate;
@@ -56,6 +57,7 @@ pub use help::{COMMANDS, KEELSON_COMMIT, KEELSON_VERSION};
 pub use notice::Notice;
 pub use resolver::Resolver;
 pub use settings::{AutoCompaction, Config, MetricsDetail};
+pub use shown::ShownFlags;
 pub use values::GoDuration;
 pub use values::size::parse_size;
 pub use values::url::{Encryption, ListenUrl, Place, Url};
@@ -124,6 +126,9 @@ fn load_on(
     let args_are_help = args == ["help"];
     let line = argv::split(args.into_iter())?;
     let flags = given::parse(&line.given)?;
+    if line.is_help_brief {
+        return Ok(Invocation::Help(help::brief()));
+    }
     if line.help || args_are_help {
         return Ok(Invocation::Help(help::help()));
     }

@@ -165,6 +165,8 @@ pub struct Config {
     /// Whether the NOSPACE alarm stays on when there is space again, and leaves no reserve.
     pub(crate) nospace_alarm_stays: bool,
 
+    /// The flags that were set, for a bug report.
+    pub(crate) flags: super::ShownFlags,
     /// What to tell the operator once the log is open: settings without effect, misspelt variables, and the like.
     pub notices: Vec<Notice>,
 }

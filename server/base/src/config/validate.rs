@@ -112,6 +112,7 @@ pub(super) fn validate(
     };
 
     Ok(Config {
+        flags: super::ShownFlags::new(given),
         discovery,
         traces,
         has_profiles: flags.monitoring.enable_pprof.0

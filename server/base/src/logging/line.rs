@@ -79,7 +79,7 @@ pub(super) fn level_of(line: &[u8]) -> &[u8] {
 }
 
 /// The file and line of a log statement, without the build machine's directories.
-fn caller(metadata: &Metadata<'_>) -> String {
+pub(super) fn caller(metadata: &Metadata<'_>) -> String {
     let file = metadata.file().unwrap_or(metadata.target());
     let short = match file.split_once("/registry/src/") {
         // Also skip the registry's own directory.

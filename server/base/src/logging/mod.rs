@@ -2,6 +2,7 @@
 //!
 //! READING ORDER: `line` (an event as text), `time` (and its time), `rotation` (files that are put aside), `journal` (systemd's),
 //! `queue` (one per output), `rate_limit`, then levels, formats and outputs here. `traces` exports spans.
+//! `recent` keeps the last warnings for a bug report.
 //!
 //! A line is formatted where it arises, and written by its output's thread. An exit or a panic waits briefly for the queues.
 //!
@@ -14,6 +15,7 @@ mod journal;
 mod line;
 mod queue;
 mod rate_limit;
+pub mod recent;
 mod rotation;
 mod time;
 pub mod traces;
@@ -270,6 +272,9 @@ impl<S: Subscriber, C: FormatTime + Send + Sync + 'static> Layer<S> for Lines<C>
         };
         let admitted = if is_limited { self.rate_limit.admit(metadata.callsite()) } else { Some(0) };
         let Some(suppressed) = admitted else { return };
+        if is_limited {
+            recent::record(event);
+        }
         let line = |dropped| {
             let counts = [("suppressed-lines", suppressed), ("dropped-lines", dropped)];
             line::line(self.format, &self.clock, event, &counts)

@@ -343,6 +343,12 @@ pub fn worded_by_tonic(status: &Status) -> Option<Refusal> {
     }
 }
 
+/// Whether a rate limit, a quota or overload caused `status`.
+#[must_use]
+pub fn is_rejection(status: &Status) -> bool {
+    [Error::TooManyRequests, Error::NoSpace].iter().any(|error| answer(error).1 == status.message())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

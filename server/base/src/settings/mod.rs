@@ -13,7 +13,7 @@ use crate::auth::AuthSettings;
 use crate::auth::jwt::Jwt;
 use crate::config::{
     Allowed, AutoCompaction, Config, FeatureGates, KEELSON_COMMIT, KEELSON_VERSION, ListenUrl, MetricsDetail,
-    Resolver,
+    Resolver, ShownFlags,
 };
 use crate::errors::ServeError;
 use crate::logging::traces::Traces;
@@ -97,6 +97,8 @@ pub struct Settings {
     pub shards_max: usize,
     /// Whether to shut down on SIGTERM and SIGINT.
     pub signals: bool,
+    /// The flags that were set, for a bug report.
+    pub flags: ShownFlags,
 }
 
 /// The settings of metrics and of the slow request log.
@@ -314,6 +316,7 @@ impl Settings {
             },
             shards_max: usize::MAX,
             signals: true,
+            flags: config.flags.clone(),
         })
     }
 

@@ -13,6 +13,7 @@ use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::time_provider::TimeProvider;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
+use super::acceptance::PeerCertificates;
 use super::files::Files;
 use super::pem::{self, certified};
 use super::protocol::Protocol;
@@ -40,6 +41,8 @@ pub(super) struct Material {
     servers: Option<Arc<Trust>>,
     /// The earliest expiry in each certificate file; see [`super::Tls::expiries`].
     pub(super) expiries: Vec<(&'static str, i64)>,
+    /// On the peer port, with the verdict of its own trust settings.
+    pub(super) certificates: PeerCertificates,
 }
 
 impl Material {
@@ -86,7 +89,11 @@ impl Material {
             ("dialing", files.shown_to_servers.as_ref().map(|pair| &pair.certificate)),
             ("ca", files.trusted_ca.as_ref()),
         ];
+        let mut certificates = PeerCertificates::new(files);
+        let own_trust = clients.as_ref().filter(|_| settings.audience == Audience::Peers);
+        certificates.own_rejection = own_trust.and_then(|trust| certificates.rejection_by_itself(trust));
         Ok(Material {
+            certificates,
             expiries: pem_files
                 .into_iter()
                 .filter_map(|(name, file)| Some((name, pem::expiry(file?)?)))

@@ -6,7 +6,7 @@
 //! 2. `files`: reads the files; `own`: self-signed certificates; `pem`, `revocation`: parsers.
 //! 3. `names`: a certificate's CN and SANs; `verify`: accepts or rejects the
 //!    remote certificate; `origin`: checks a peer's address against its SANs; `members`: the peers that
-//!    need no CA file.
+//!    need no CA file; `acceptance`: whether the peers will accept this member.
 //! 4. `material`: the parsed certificates and keys that handshakes share; `words`: etcd's error messages for
 //!    failed handshakes; `client`: TLS for the subcommands.
 //! 5. This file: [`Tls`], one for each kind of port; `revocable`: applies revocations to open connections.
@@ -21,6 +21,7 @@
 //!   resumption is disabled, so each handshake is fully verified.
 //! * Private keys never leave this module, and are never logged.
 
+mod acceptance;
 mod client;
 mod files;
 mod material;
@@ -53,6 +54,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 
 pub use crate::errors::FileError;
+pub use acceptance::PeerCertificates;
 pub use client::{ServerTrust, client_config};
 use files::{Files, Part};
 use material::Material;
@@ -70,8 +72,8 @@ use crate::util::clock;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes that are read from a peer's socket at once.
 const PEER_BUFFER_BYTES: usize = 64 * 1024;
-/// Minimum time between two checks for changed TLS files. Handshakes trigger a check, and so does
-/// traffic on a port with a revocation file.
+/// Minimum time between two checks for changed TLS files. Handshakes trigger a check, and so do
+/// [`Tls::reload`] and traffic on a port with a revocation file.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The TLS state of one port. Its files are reloaded at most once a second. Only a revocation affects open
@@ -91,6 +93,8 @@ struct ReloadState {
     /// The last valid contents, from which `in_use` was built.
     valid: Files,
     in_use: Arc<Material>,
+    /// Whether the port's own trust settings have ever accepted its certificate.
+    has_accepted_itself: bool,
 }
 
 /// The remote side's identity on a TLS connection.
@@ -120,6 +124,7 @@ impl Tls {
                 at: clock::now(),
                 found: Vec::new(),
                 valid: files,
+                has_accepted_itself: material.certificates.own_rejection.is_none(),
                 in_use: Arc::new(material),
             }),
             members: settings.trusts_members().then(Members::default),
@@ -155,6 +160,19 @@ impl Tls {
     /// The earliest expiry in each certificate file in use (`serving`, `dialing`, `ca`), in Unix seconds.
     pub fn expiries(&self) -> Vec<(&'static str, i64)> {
         self.material().expiries.clone()
+    }
+
+    /// Reloads the files that have changed, unless they were checked within the last second.
+    pub fn reload(&self) {
+        self.material();
+    }
+
+    /// The certificates in use, for a peer port.
+    #[must_use]
+    pub fn peer_certificates(&self) -> PeerCertificates {
+        let mut certificates = self.material().certificates.clone();
+        certificates.own_rejection.take_if(|_| !self.reload_state.lock().has_accepted_itself);
+        certificates
     }
 
     /// Adds a read buffer to a peer's socket before the handshake. rustls reads 4 KiB at a time, and tokio
@@ -300,8 +318,17 @@ impl Tls {
         }
         reload_state.found = parts;
         if let Some(material) = reloaded {
-            reload_state.in_use = Arc::new(material);
             tracing::info!(port, "reloaded TLS files; new connections use them");
+            match &material.certificates.own_rejection {
+                None => reload_state.has_accepted_itself = true,
+                Some(error) if reload_state.has_accepted_itself => tracing::warn!(
+                    port,
+                    error,
+                    "this member no longer trusts its own certificate; peers with the same settings will reject new connections"
+                ),
+                Some(_) => {}
+            }
+            reload_state.in_use = Arc::new(material);
         }
     }
 }

@@ -37,7 +37,7 @@ impl Trust {
     }
 
     /// Verifies a presented certificate chain: as a server's if `host` is given, otherwise as a client's.
-    fn check(
+    pub(super) fn check(
         &self,
         leaf: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],

@@ -82,8 +82,19 @@ impl Call {
 
     /// Records the status code of a unary call whose response is already built.
     pub(super) fn respond<T>(self, result: Result<Response<T>, Status>) -> Result<Response<T>, Status> {
-        self.end(result.as_ref().map_or_else(Status::code, |_| Code::Ok));
+        match &result {
+            Ok(_) => self.end(Code::Ok),
+            Err(status) => self.fail(status),
+        }
         result
+    }
+
+    /// Records the call's error.
+    pub(super) fn fail(self, status: &Status) {
+        if let Some(trace) = self.trace.as_ref().filter(|_| crate::protocol::error::is_rejection(status)) {
+            trace.set_rejected();
+        }
+        self.end(status.code());
     }
 
     /// Records the call's status code.
@@ -121,7 +132,12 @@ impl Context {
         };
         self.metrics.clients.count(method.is_unary(), version);
         // A learner serves only serializable ranges, which the range handler checks.
-        let for_learners = [Method::MaintenanceStatus, Method::MaintenanceSnapshot, Method::KvRange];
+        let for_learners = [
+            Method::MaintenanceStatus,
+            Method::MaintenanceSnapshot,
+            Method::KvRange,
+            Method::ActivityDiagnose,
+        ];
         // A standby is a learner for good, and has no other way to erase compacted values.
         let is_for_standby = || method == Method::MaintenanceDefragment && self.store.is_standby();
         if self.store.is_learner() && !for_learners.contains(&method) && !is_for_standby() {

@@ -31,6 +31,7 @@ mod call;
 pub(crate) mod checkpoints;
 mod cluster;
 pub(crate) mod deadline;
+pub(crate) mod diagnose;
 mod downgrade;
 mod erased;
 mod far_revisions;

@@ -146,7 +146,7 @@ async fn respond(
             Body::new(StreamBody::new(first.chain(rest).boxed()))
         }
         Err(refused) => {
-            call.end(refused.code());
+            call.fail(&refused);
             return refused.into_http();
         }
     };

@@ -16,8 +16,8 @@ use super::erased::{self, UnaryCall};
 use super::recipes::{election, lock};
 use super::unary::{self, Answered, Received};
 use super::{
-    Services, activity, auth, backups, cluster, groups, lease, maintenance, policies, range, reconciler,
-    sets, space, versions, watch,
+    Services, activity, auth, backups, cluster, diagnose, groups, lease, maintenance, policies, range,
+    reconciler, sets, space, versions, watch,
 };
 use crate::metrics::grpc::Method;
 use crate::protocol::codec::{CountingCodec, grpc};
@@ -147,6 +147,7 @@ impl Services {
             Method::BackupLogLogEnd => unary!(backups::log_end),
             Method::BackupLogLogPage => unary!(backups::log_page),
             Method::ActivityTop => unary!(activity::top),
+            Method::ActivityDiagnose => unary!(diagnose::diagnose),
         }
     }
 }

@@ -126,7 +126,7 @@ impl Reply {
                 framing::response(Body::new(Whole::Message(message)), self.compression)
             }
             Err(status) => {
-                self.call.end(status.code());
+                self.call.fail(&status);
                 status.into_http()
             }
         }

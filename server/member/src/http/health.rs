@@ -3,17 +3,13 @@
 //! `/health` responds with JSON that names the first failure. The other two run named checks, each of which
 //! can be excluded or requested alone. Failed checks are always listed, and passed ones only with `verbose`.
 
-use std::time::Duration;
-
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use raft::request::{AlarmKind, Range};
 
 use super::{PLAIN, View, error, not_found_page, refuse_method};
-
-/// How long a log write may take before the member is unhealthy. A stalled disk blocks writes, but not reads.
-const DISK_WAIT_MAX: Duration = Duration::from_secs(5);
+use crate::health::thresholds::DISK_WAIT;
 
 /// A named health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +49,7 @@ impl Check {
             Check::SerializableRead | Check::Alive => read(view, true).await,
             Check::LinearizableRead => {
                 let waits_for = view.metrics.disk.waits_for();
-                if waits_for > DISK_WAIT_MAX {
+                if waits_for > DISK_WAIT {
                     return Err(format!("the disk has not responded for {} s", waits_for.as_secs()));
                 }
                 read(view, false).await

@@ -4,6 +4,7 @@
 //! in the database. Here the values are durable with their log frame, and the index with a memtable flush, so
 //! that histogram has both.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -11,12 +12,15 @@ use parking_lot::Mutex;
 use prometheus::{Histogram, IntCounter, IntGauge, Registry};
 
 use super::{counter, doubling, gauge, histogram};
+use crate::health::thresholds::SLOW_SYNC;
 
 /// Disk metrics, updated by the log and maintenance threads.
 #[derive(Debug)]
 pub(crate) struct DiskMetrics {
     wal_fsync: Histogram,
     backend_commit: Histogram,
+    /// Number of syncs that took longer than [`SLOW_SYNC`].
+    pub(super) slow_syncs: AtomicU64,
     /// Corruptions that the scrub found.
     pub(crate) damages: IntCounter,
     /// Size of the data directory, as last measured.
@@ -56,6 +60,7 @@ impl DiskMetrics {
                 "keelson_diverged_bytes",
                 "Size in bytes of the files that this member kept when it diverged from its cluster. They may hold acknowledged writes that the cluster has lost.",
             ),
+            slow_syncs: AtomicU64::new(0),
             writing_since: Mutex::default(),
         }
     }
@@ -76,6 +81,9 @@ impl DiskMetrics {
         let seconds = time.as_secs_f64();
         self.wal_fsync.observe(seconds);
         self.backend_commit.observe(seconds);
+        if time > SLOW_SYNC {
+            self.slow_syncs.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     /// The histogram of log write and sync times.

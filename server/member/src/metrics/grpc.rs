@@ -132,6 +132,7 @@ methods! {
     BackupLogLogEnd = "keelsonpb.BackupLog", "LogEnd", "unary";
     BackupLogLogPage = "keelsonpb.BackupLog", "LogPage", "unary";
     ActivityTop = "keelsonpb.Activity", "Top", "unary";
+    ActivityDiagnose = "keelsonpb.Activity", "Diagnose", "unary";
 }
 
 impl Method {

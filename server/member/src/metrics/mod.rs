@@ -16,6 +16,7 @@
 //! * `engine`: the storage engine; `compression`: value compression; `versions`: the release and the cluster
 //!   version.
 //! * `process`: process statistics, read at each scrape. `family`: helpers for collectors.
+//! * `health`: the report for `keelson doctor`.
 //!
 //! etcd's metrics without an equivalent here are omitted. On the gRPC request path, counters are atomics that
 //! were resolved in advance, so an update needs no name lookup or lock. The exception is the counter by
@@ -31,6 +32,7 @@ mod engine;
 pub(crate) mod family;
 mod groups;
 pub mod grpc;
+pub(crate) mod health;
 mod logging;
 mod monitor;
 mod peers;
@@ -47,6 +49,7 @@ mod writes;
 use std::sync::Arc;
 
 use prometheus::core::Collector;
+use prometheus::proto::MetricType;
 use prometheus::{
     Encoder as _, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
     TextEncoder,
@@ -239,12 +242,17 @@ impl Metrics {
     }
 
     /// The monitor for the store of a member whose ports use `tls`.
-    pub(crate) fn monitor(&self, tls: Vec<Arc<Tls>>) -> Box<dyn raft::Monitor> {
+    pub(crate) fn monitor(
+        &self,
+        tls: Vec<Arc<Tls>>,
+        reporter: &Arc<health::Reporter>,
+    ) -> Box<dyn raft::Monitor> {
         Box::new(StoreMonitor {
             lease_ttls: self.lease_ttls.clone(),
             compaction_last: self.grpc.compaction_last.clone(),
             last_backup: self.last_backup.clone(),
             tls,
+            reporter: Arc::downgrade(reporter),
         })
     }
 
@@ -263,6 +271,17 @@ impl Metrics {
         encoded.expect("families are made here and well-formed; memory takes what is written");
         self.scrapes.inc();
         text
+    }
+
+    /// As [`Metrics::text`], but no scrape. Unless `is_complete`, it leaves out the histograms and the gRPC
+    /// metrics, which are most of the text and which no finding needs.
+    fn report(&self, is_complete: bool) -> String {
+        let mut families = self.registry.gather();
+        families.retain(|family| {
+            is_complete
+                || !(family.name().starts_with("grpc_") || family.get_field_type() == MetricType::HISTOGRAM)
+        });
+        TextEncoder::new().encode_to_string(&families).expect("families are made here and well-formed")
     }
 }
 

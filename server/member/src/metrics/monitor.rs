@@ -1,12 +1,13 @@
 //! Updates the metrics of applied work that the store does not count itself, and gives the store this
-//! member's dates for the status pages of all members.
+//! member's dates and health, which any member can request.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use prometheus::{Histogram, IntGauge};
-use raft::{MemberDates, Monitor};
+use raft::{HealthDetail, MemberDates, Monitor};
 
 use super::backups::LastBackup;
+use super::health::Reporter;
 use crate::tls::Tls;
 
 /// The store owns this, so it must not hold the registry, whose collectors hold the store.
@@ -16,6 +17,7 @@ pub(super) struct StoreMonitor {
     pub(super) compaction_last: IntGauge,
     pub(super) last_backup: LastBackup,
     pub(super) tls: Vec<Arc<Tls>>,
+    pub(super) reporter: Weak<Reporter>,
 }
 
 impl Monitor for StoreMonitor {
@@ -25,6 +27,16 @@ impl Monitor for StoreMonitor {
 
     fn compacted(&self, time_ms: u64) {
         self.compaction_last.set((time_ms / 1000).cast_signed());
+    }
+
+    fn elected(&self, group: u32, term: u64) {
+        if let Some(reporter) = self.reporter.upgrade() {
+            reporter.note_election(group, term);
+        }
+    }
+
+    fn health(&self, detail: HealthDetail) -> Option<String> {
+        Some(serde_json::to_string(&self.reporter.upgrade()?.report(detail)).expect("plain data"))
     }
 
     fn dates(&self) -> MemberDates {

@@ -13,6 +13,7 @@ mod backup_offline;
 mod bump;
 mod check;
 mod diff;
+mod doctor;
 mod document;
 mod du;
 mod endpoints;
@@ -55,6 +56,8 @@ use std::sync::Arc;
 use engine::disk::{DirDisk, Disk};
 use failure::Failure;
 
+use crate::util::units::bytes;
+
 /// The usage text that follows a command-line error.
 const USAGE: &str = "\
 Usage: keelson check DIR [--json]     check an offline data directory, or all backups in DIR, for corruption
@@ -94,6 +97,7 @@ pub fn run(args: &[OsString]) -> Option<ExitCode> {
         "recover" => return Some(end(recover::run(&args[1..]))),
         "salvage" => return Some(salvage::run(&args[1..]).unwrap_or_else(|failure| end(Err(failure)))),
         "diff" => return Some(end(diff::run(&args[1..]))),
+        "doctor" => return Some(doctor::run(&args[1..])),
         "du" => return Some(end(du::run(&args[1..]))),
         "history" => return Some(end(history::run(&args[1..]))),
         "ranges" => return Some(end(ranges::run(&args[1..]))),
@@ -211,18 +215,6 @@ fn open(directory: &std::path::Path) -> engine::Result<Arc<dyn Disk>> {
         return Err(engine::Error::refused(text));
     }
     Ok(Arc::new(disk))
-}
-
-/// A size in human-readable units.
-fn bytes(count: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut unit = 0;
-    let mut scaled = count as f64;
-    while scaled >= 1024.0 && unit + 1 < UNITS.len() {
-        scaled /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 { format!("{count} B") } else { format!("{scaled:.1} {}", UNITS[unit]) }
 }
 
 #[cfg(test)]

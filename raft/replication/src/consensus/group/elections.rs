@@ -1,5 +1,5 @@
 //! Logs each election that this member starts and each change of leader, and counts the changes in the home
-//! group.
+//! group. Reports to the monitor those that no transfer caused.
 
 use std::sync::Arc;
 
@@ -33,6 +33,7 @@ pub(super) async fn report_elections(mut raft_group: Group, counters: Arc<Counte
                 is_running && candidate.voted_for == raft_group.member,
             )
         };
+        let had_leader = had_contact && previous != 0;
         had_contact |= raft_group.heard.lock().is_some();
         had_contact |= raft_group.quorum_age().is_some();
         // Without a quorum no pre-vote succeeds, so raft keeps naming a leader that is gone.
@@ -47,6 +48,13 @@ pub(super) async fn report_elections(mut raft_group: Group, counters: Arc<Counte
         }
         if leader != 0 && (leader != current || term != reported_term) {
             tracing::info!(group, term, leader = %format_args!("{leader:x}"), previous = %format_args!("{previous:x}"), "leader changed");
+            if had_leader
+                && term != reported_term
+                && raft_group.before_transfer().is_none()
+                && let Some(monitor) = counters.monitor.get()
+            {
+                monitor.elected(group, term);
+            }
             (previous, reported_term, is_lost) = (leader, term, false);
         }
         if group == HOME && leader != 0 && leader != current {

@@ -3,6 +3,7 @@
 //!
 //! * `access` checks the host name and the root role, handles logins, and sets the security headers.
 //! * `cluster` reports members, request classes, quotas, raft groups and key ranges.
+//! * `findings` reports what `keelson doctor` would.
 //! * `samples` keeps this member's request rates and latencies for the last hour.
 //! * `space` reports space usage by key prefix, and caches the result.
 //! * `assets/` holds the static files.
@@ -17,6 +18,7 @@
 
 mod access;
 mod cluster;
+mod findings;
 mod samples;
 mod space;
 
@@ -40,6 +42,7 @@ use crate::metrics::Metrics;
 use crate::protocol::space::readable;
 use crate::util::flag::Flag;
 use crate::util::task::spawn;
+use findings::FindingsCache;
 use samples::Samples;
 use space::SpaceCache;
 
@@ -64,6 +67,7 @@ const FILES: [(&str, &str, &str); 7] = [
 /// The state of the status page that all shards share.
 pub(crate) struct StatusPage {
     browsers: Arc<Browsers>,
+    findings: FindingsCache,
     samples: Samples,
     space: SpaceCache,
 }
@@ -86,8 +90,12 @@ impl StatusPage {
         browsers: Arc<Browsers>,
         mut stopping: Flag,
     ) -> Arc<StatusPage> {
-        let page =
-            Arc::new(StatusPage { browsers, samples: Samples::default(), space: SpaceCache::default() });
+        let page = Arc::new(StatusPage {
+            browsers,
+            findings: FindingsCache::default(),
+            samples: Samples::default(),
+            space: SpaceCache::default(),
+        });
         let sampled = Arc::clone(&page);
         spawn(async move {
             tokio::select! {
@@ -103,6 +111,7 @@ impl StatusPage {
         let context = Context { page: Arc::clone(self), store, logins };
         let mut router = Router::new()
             .route("/api/cluster", get(cluster::members_and_admission))
+            .route("/api/findings", get(findings::list))
             .route("/api/ranges", get(cluster::groups_and_ranges))
             .route("/api/sets", get(cluster::sets_and_moves))
             .route("/api/samples", get(samples::last_hour))

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Query, State};
+use raft::Store;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::Mutex;
@@ -13,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{Context, Failure, ROWS, make_readable};
 use crate::protocol::limits::check_usage_prefix;
-use crate::protocol::pb::keelsonpb::SpaceUsageRequest;
+use crate::protocol::pb::keelsonpb::{SpaceUsageRequest, SpaceUsageResponse};
 use crate::protocol::space::{unescape, usage_json};
 
 /// How long a result is reused.
@@ -23,7 +24,7 @@ const ENTRIES_MAX: usize = 16;
 
 /// The newest results by prefix, oldest first.
 #[derive(Default)]
-pub(super) struct SpaceCache(Mutex<VecDeque<(Vec<u8>, Instant, Value)>>);
+pub(super) struct SpaceCache(Mutex<VecDeque<(Vec<u8>, Instant, SpaceUsageResponse)>>);
 
 #[derive(Deserialize)]
 pub(super) struct SpaceQuery {
@@ -40,17 +41,24 @@ pub(super) async fn usage(
         Failure::bad_request(r"invalid escape in the prefix; write a byte as \xNN, and a backslash as \\")
     })?;
     check_usage_prefix(&prefix).map_err(|exceeded| Failure::bad_request(exceeded.to_string()))?;
-    let mut cache = page.space.0.lock().await;
-    cache.retain(|(_, computed, _)| computed.elapsed() < FRESH);
-    if let Some((.., usage)) = cache.iter().find(|(known, ..)| *known == prefix) {
-        return Ok(Json(usage.clone()));
-    }
-    let request = SpaceUsageRequest { prefix: prefix.clone().into(), limit: ROWS, ..Default::default() };
-    let mut usage = usage_json(&crate::protocol::space::usage(&store, &request).await?);
+    let mut usage = usage_json(&page.space.usage(&store, prefix).await?);
     make_readable(&mut usage);
-    if cache.len() == ENTRIES_MAX {
-        cache.pop_front();
-    }
-    cache.push_back((prefix, Instant::now(), usage.clone()));
     Ok(Json(usage))
+}
+
+impl SpaceCache {
+    pub(super) async fn usage(&self, store: &Store, prefix: Vec<u8>) -> Result<SpaceUsageResponse, Failure> {
+        let mut cache = self.0.lock().await;
+        cache.retain(|(_, computed, _)| computed.elapsed() < FRESH);
+        if let Some((.., usage)) = cache.iter().find(|(known, ..)| *known == prefix) {
+            return Ok(usage.clone());
+        }
+        let request = SpaceUsageRequest { prefix: prefix.clone().into(), limit: ROWS, ..Default::default() };
+        let usage = crate::protocol::space::usage(store, &request).await?;
+        if cache.len() == ENTRIES_MAX {
+            cache.pop_front();
+        }
+        cache.push_back((prefix, Instant::now(), usage.clone()));
+        Ok(usage)
+    }
 }

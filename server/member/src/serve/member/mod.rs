@@ -46,6 +46,7 @@ use crate::http::status::StatusPage;
 use crate::http::{Pages, View};
 use crate::logging::traces::Traces;
 use crate::metrics::Metrics;
+use crate::metrics::health::Reporter;
 use crate::metrics::store::Facts;
 use crate::runtime::executor::Executor;
 use crate::settings::Access;
@@ -115,7 +116,8 @@ impl Member {
         metrics.add_store(store.clone(), facts);
         metrics.add_certificates(settings.listen.tls.clone(), settings.listen.peer_tls.clone());
         let tls = settings.listen.tls.iter().chain(&settings.listen.peer_tls);
-        store.set_monitor(metrics.monitor(tls.cloned().collect()));
+        let reporter = Reporter::new(store.clone(), Arc::clone(&metrics), settings);
+        store.set_monitor(metrics.monitor(tls.cloned().collect(), &reporter));
         let member = Member {
             logins: Arc::new(Logins::new(&settings.auth, passwords)),
             checkpoints,
@@ -154,6 +156,7 @@ impl Member {
         spawn(report_health(store.clone(), member.health.clone(), member.stopping()));
         spawn(shed_clients(store.clone(), shedding, member.stopping()));
         spawn(report_space(member.clone()));
+        spawn(take_readings(reporter, member.stopping()));
         spawn(leader::watch(store, settings.election_ms, leaderless));
         member
     }
@@ -367,6 +370,15 @@ async fn report_space(Member { store, readers, metrics, mut stopping, .. }: Memb
         biased;
         () = stopping.raised() => {}
         () = metrics.add_space().run(measure) => {}
+    }
+}
+
+/// Runs the reporter until the member stops. The store's monitor does not keep it alive.
+async fn take_readings(reporter: Arc<Reporter>, mut stopping: Flag) {
+    tokio::select! {
+        biased;
+        () = stopping.raised() => {}
+        () = reporter.run() => {}
     }
 }
 

@@ -111,7 +111,7 @@ fn subject(method: Method, message: Bytes) -> Option<String> {
         }
         Method::GroupsRangeList | Method::GroupsGroupList | Method::PoliciesPolicyGet => return None,
         Method::GroupsRangeStats | Method::GroupsRangePlan | Method::GroupsRangePolicyGet => return None,
-        Method::ActivityTop => return None,
+        Method::ActivityTop | Method::ActivityDiagnose => return None,
         Method::BackupLogLogEnd | Method::BackupLogLogPage => return None,
         Method::GroupsRangePolicySet => {
             let groups::RangePolicySetRequest { policy, partial, dry_run } = read(message);

@@ -1,13 +1,13 @@
 //! Formats the report of `keelson top` as tables. Keys and client names come last in each row, so a narrow
 //! terminal truncates them and not the figures.
 
-use raft::activity::{ClientName, ROWS_MAX, Rates, Report, SlowRequest, WatcherLag};
+use raft::activity::{ClusterEvent, ROWS_MAX, Rates, Rejections, Report, SlowRequest, WatcherLag};
 
 use crate::commands::bytes;
 use crate::commands::space::NO_SLASH;
 use crate::protocol::space::readable;
 
-const TABLES: u32 = 6;
+const TABLES: u32 = 7;
 /// Number of screen lines that are not table rows: the summary, a blank line and a header per table, and the
 /// cursor's line.
 const OTHER_LINES: u32 = 2 + 2 * TABLES + 1;
@@ -15,18 +15,20 @@ const OTHER_LINES: u32 = 2 + 2 * TABLES + 1;
 /// Formats the report: a summary, then every table that has rows.
 pub(super) fn report(report: &Report) -> String {
     let label = |name: &str| if name.is_empty() { NO_SLASH } else { name }.to_owned();
-    let events =
-        report.events.iter().map(|event| [time(event.time_ms), event.kind.clone(), event.text.clone()]);
+    let rejections = report.rejections.iter().map(|Rejections { client, prefix, per_second }| {
+        [count(*per_second), client.to_string(), label(prefix)]
+    });
     let tables = [
+        table(["REJECTED/S", "CLIENT", "PREFIX"], rejections),
         rate_table("PREFIX", report.prefixes.iter().map(|row| (row.rates, label(&row.name)))),
-        rate_table("CLIENT", report.clients.iter().map(|row| (row.rates, client(&row.client)))),
+        rate_table("CLIENT", report.clients.iter().map(|row| (row.rates, row.client.to_string()))),
         rate_table("KEY", report.keys.iter().map(|row| (row.rates, or_dash(&row.name)))),
         table(
             ["SLOWEST", "QUEUE", "RAFT", "EXECUTE", "SEND", "SIZE", "MEMBER", "REQUEST"],
             report.slowest.iter().map(slow_request),
         ),
         table(["LAG", "QUEUED", "STATE", "MEMBER", "WATCHER"], report.watchers.iter().map(watcher)),
-        table(["TIME (UTC)", "KIND", "EVENT"], events),
+        table(["TIME (UTC)", "KIND", "EVENT"], report.events.iter().map(event)),
     ];
     let filled = tables.into_iter().filter(|table| table.lines().count() > 1);
     let text = std::iter::once(summary(report)).chain(filled).collect::<Vec<_>>().join("\n");
@@ -66,8 +68,10 @@ fn summary(report: &Report) -> String {
         Some(stride @ 2..) => format!("{error} requests/s, sampling 1 in {stride}"),
         _ => format!("{error} requests/s, sampled"),
     };
+    let rejected = Some(report.rejected_per_second).filter(|rate| *rate > 0.0);
+    let rejected = rejected.map(|rate| format!(" Rejected: {}/s.", count(rate))).unwrap_or_default();
     format!(
-        "Writes: {writes}/s, {write_bytes}/s. Reads: {reads}/s, {read_bytes}/s. Watchers: {}, {} lagging.\n\
+        "Writes: {writes}/s, {write_bytes}/s. Reads: {reads}/s, {read_bytes}/s.{rejected} Watchers: {}, {} lagging.\n\
          {} of {} members; last {:.0} s; {sampling}.\n{}",
         report.watcher_count,
         report.lagging_watcher_count,
@@ -91,9 +95,17 @@ fn rate_table(name: &str, rows: impl Iterator<Item = (Rates, String)>) -> String
     table(["WRITES/S", "WRITTEN/S", "READS/S", "READ/S", "ERROR", name], rows.map(row))
 }
 
+fn count(rate: f64) -> String {
+    if rate > 0.0 && rate < 10.0 { format!("{rate:.1}") } else { format!("{rate:.0}") }
+}
+
+fn event(ClusterEvent { time_ms, kind, text, members }: &ClusterEvent) -> [String; 3] {
+    // A member may be unreachable for only some of its peers.
+    let text = if kind == "peer" { format!("{text} (seen by {})", members.join(", ")) } else { text.clone() };
+    [time(*time_ms), kind.clone(), text]
+}
+
 fn figures(rates: &Rates) -> [String; 5] {
-    let count =
-        |rate: f64| if rate > 0.0 && rate < 10.0 { format!("{rate:.1}") } else { format!("{rate:.0}") };
     let size = |rate: f64| bytes(rate.round() as u64);
     let error = if rates.error == 0.0 { "0".to_owned() } else { format!("±{}", count(rates.error)) };
     [count(rates.writes), size(rates.write_bytes), count(rates.reads), size(rates.read_bytes), error]
@@ -104,8 +116,7 @@ fn slow_request(request: &SlowRequest) -> [String; 8] {
         [request.total_ms, request.queue_ms, request.raft_ms, request.execute_ms, request.send_ms]
             .map(|ms| format!("{ms:.1} ms"));
     let outcome = if request.outcome == "OK" { String::new() } else { format!(" ({})", request.outcome) };
-    let what =
-        format!("{}{outcome} {} by {}", request.method, or_dash(&request.key), client(&request.client));
+    let what = format!("{}{outcome} {} by {}", request.method, or_dash(&request.key), request.client);
     [total, queue, raft, execute, send, bytes(request.bytes), request.member.clone(), what]
 }
 
@@ -125,15 +136,8 @@ fn watcher(watcher: &WatcherLag) -> [String; 5] {
         bytes(watcher.queued_bytes),
         state.to_owned(),
         watcher.member.clone(),
-        format!("{keys} by {}", client(&watcher.client)),
+        format!("{keys} by {}", watcher.client),
     ]
-}
-
-/// Formats a client as `user@address (user agent)`, omitting unknown parts.
-fn client(ClientName { user, address, user_agent, .. }: &ClientName) -> String {
-    let user = if user.is_empty() { String::new() } else { format!("{user}@") };
-    let user_agent = if user_agent.is_empty() { String::new() } else { format!(" ({user_agent})") };
-    format!("{user}{}{user_agent}", if address.is_empty() { "local" } else { address })
 }
 
 fn or_dash(text: &str) -> String {

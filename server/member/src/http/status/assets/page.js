@@ -4,11 +4,6 @@ import { addSamples, newestSampleTime } from "./charts.js";
 import { byId, bytes, clock, count, dateAndClock, duration, element, estimate, meter, milliseconds, table, usage } from "./elements.js";
 
 const TIMEOUT_MS = 15_000;
-// In seconds, as in the chart's alerts.
-const BACKUP_AGE_WARN = 26 * 3600;
-const EXPIRY_WARN = 14 * 86_400;
-const EXPIRY_BAD = 2 * 86_400;
-const STANDBY_LAG_WARN = 30;
 const TOKEN = "keelson-token";
 
 const main = document.querySelector("main");
@@ -22,9 +17,13 @@ let names = new Map();
 let leaderless = [];
 /** The replica sets that accept no writes. */
 let failedSets = [];
+/** What `keelson doctor` would report, worst first. The tiles take their colors from it. */
+let findings = [];
 
 const nameOf = (id) => names.get(id) || id;
 const tinted = (level, text) => element("span", level, text);
+const levelOf = (finding) => (!finding ? "" : finding.severity === "critical" ? "bad" : "warn");
+const tintedBy = (name, text) => tinted(levelOf(findings.find((finding) => finding.name === name)), text);
 const interval = (start, end) => [start || tinted("note", "start"), tinted("note", " to "), end ?? tinted("note", "end")];
 const shownOf = (rows, total) => (total > rows.length ? `${rows.length} of ${count(total)} are shown.` : null);
 
@@ -34,12 +33,12 @@ function dateTiles({ members, time_seconds: now }) {
   const partial = reporting.length < members.length ? `; ${reporting.length} of ${members.length} members report` : "";
   const sorted = (field) => reporting.map(({ name, dates }) => ({ name, at: dates[field] })).filter(({ at }) => at != null).sort((a, b) => a.at - b.at);
   const note = (date, none) => (date ? `${dateAndClock(1000 * date.at)} on ${date.name}` : none) + partial;
-  const age = (seconds) => tinted(seconds > BACKUP_AGE_WARN ? "warn" : "", `${duration(seconds)} ago`);
-  const left = (seconds) => tinted(seconds < EXPIRY_BAD ? "bad" : seconds < EXPIRY_WARN ? "warn" : "", seconds > 0 ? `In ${duration(seconds)}` : "Expired");
+  const age = (seconds) => tintedBy("backup-old", `${duration(seconds)} ago`);
+  const left = (seconds) => tintedBy("certificate-expires", seconds > 0 ? `In ${duration(seconds)}` : "Expired");
   const backup = sorted("last_backup_seconds").at(-1);
   const expiry = sorted("certificate_expiry_seconds").at(0);
   return [
-    ["Last backup", backup ? age(now - backup.at) : "Unknown", note(backup, "none since the members started")],
+    ["Last backup", backup ? age(now - backup.at) : "Unknown", note(backup, "none reported")],
     ["Certificate expiry", expiry ? left(expiry.at - now) : "None", note(expiry, "TLS is off")],
   ];
 }
@@ -47,12 +46,22 @@ function dateTiles({ members, time_seconds: now }) {
 /** The label, value and note of a tile for the standby that lags most, if there is a standby. */
 function standbyTiles({ members }) {
   const standbys = members.filter((member) => member.lag_seconds != null).sort((a, b) => b.lag_seconds - a.lag_seconds);
-  const lag = (seconds) => tinted(seconds > STANDBY_LAG_WARN ? "warn" : "", seconds < 10 ? `${seconds.toFixed(1)} s` : duration(seconds));
+  const lag = (seconds) => tintedBy("standby-lagging", seconds < 10 ? `${seconds.toFixed(1)} s` : duration(seconds));
   const others = standbys.length > 1 ? `, the highest of ${standbys.length} standbys` : "";
   return standbys.slice(0, 1).map((member) => ["Standby lag", lag(member.lag_seconds), `on ${nameOf(member.id)}${others}`]);
 }
 
 // Each function shows one response, and may return what is wrong with the cluster or missing from the response.
+
+function showFindings(response) {
+  findings = response;
+  table("findings", findings, [
+    ["Finding", "", (row) => tinted(levelOf(row), `${row.severity}: ${row.name}`)],
+    ["Members", "text", (row) => row.members.join(", ")],
+    ["Evidence", "text", (row) => row.evidence],
+    ["Next", "text", (row) => [row.advice, tinted("note", ` See ${row.manual}`)]],
+  ], { empty: "No findings.", stacks: true });
+}
 
 function showCluster(cluster) {
   const { members, alarms, leader } = cluster;
@@ -67,6 +76,7 @@ function showCluster(cluster) {
     : failedSets.length ? ["bad", "Set unavailable"]
     : leaderless.length ? ["bad", "Group without leader"]
     : members.some((member) => !member.state && member.role !== "standby") ? ["warn", "Incomplete"]
+    : findings.length ? [levelOf(findings[0]), "Needs attention"]
     : ["good", "Healthy"];
   const tile = (label, value, note) => element("div", "card", tinted("note", label), element("strong", "", value), element("span", "note", note));
   byId("tiles").replaceChildren(
@@ -136,6 +146,7 @@ function showSets({ sets, moves, move_count, paused, bytes_per_second, waits_for
 }
 
 function showRanges({ groups, ranges, range_count }) {
+  byId("raft").hidden = byId("raft-link").hidden = groups.length <= 1 && range_count <= 1;
   leaderless = groups.filter((group) => !group.leader);
   table("groups", groups, [
     ["Group", "", (row) => (row.group ? String(row.group) : "0 (home)")],
@@ -264,6 +275,7 @@ function poll(id, intervalMs, path, show) {
 
 const refresh = {
   cluster: poll("overview", 2000, () => "api/cluster", showCluster),
+  findings: poll("doctor", 5000, () => "api/findings", showFindings),
   sets: poll("replica-sets", 10_000, () => "api/sets", showSets),
   samples: poll("charts", 5000, () => `api/samples?after=${newestSampleTime()}`, addSamples),
   activity: poll("activity", 3000, () => `api/activity?sort=${byId("sort").value}`, showActivity),
@@ -275,7 +287,7 @@ async function start() {
   byId("log-out").hidden = !sessionStorage.getItem(TOKEN);
   // First, since it has the members' names and tells whether a login is needed.
   await refresh.cluster();
-  if (login.hidden) [refresh.sets, refresh.samples, refresh.activity, refresh.space, refresh.ranges].forEach((section) => section());
+  if (login.hidden) [refresh.findings, refresh.sets, refresh.samples, refresh.activity, refresh.space, refresh.ranges].forEach((section) => section());
 }
 
 function askForLogin(error) {
