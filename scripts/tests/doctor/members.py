@@ -108,6 +108,12 @@ class Cluster:
         self.stop(n)
         self.start(n, *flags, binary=binary)
 
+    def refuses_to_stop(self, n: int, reason: str) -> None:
+        try:
+            raise AssertionError(self.keelson("doctor", f"--safe-to-stop=m{n}"))
+        except RuntimeError as refusal:
+            assert reason in str(refusal), refusal
+
     def keelson(self, *words: str, stdin: str = "") -> str:
         endpoints = ",".join(self.url(n) for n in sorted(self.processes)[:3])
         return run(SERVER, *words, f"--endpoints={endpoints}", *self.access, stdin=stdin)

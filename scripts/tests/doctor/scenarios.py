@@ -124,9 +124,9 @@ def disks() -> None:
         cluster.healthy()
 
         # What a member keeps of a store that has diverged. The simulator tests divergence itself.
-        Path("m2/data/MANIFEST.diverged").write_bytes(value)
+        Path("m2/data/00000001.seg.diverged").write_bytes(value)
         cluster.expect("member-diverged", [2])
-        Path("m2/data/MANIFEST.diverged").unlink()
+        Path("m2/data/00000001.seg.diverged").unlink()
         cluster.post(1, "maintenance/alarm", {"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": str(cluster.member_id(2))})
         cluster.expect("alarm-corrupt", [2])
         cluster.etcdctl("alarm", "disarm")
@@ -209,6 +209,8 @@ def releases() -> None:
         cluster.healthy()
         cluster.restart(1, held)
         cluster.expect("version-held", [1])
+        with cluster.writing("/load/", 2), cluster.slow_syncs(1, 4500):
+            until("m1 is known to lag", lambda: cluster.refuses_to_stop(2, "m1 is not ready"))
         cluster.restart(2, held)
         cluster.expect("releases-differ", [3], "0.1.6 on m3")
         cluster.expect("releases-differ", [3], "0.1.6 on m3", via=3, page=False)
@@ -244,10 +246,7 @@ def secure_sets() -> None:
         cluster.stop(4)
         cluster.expect("quorum-at-risk", [4], "replica set 1")
         cluster.keelson("doctor", "--safe-to-stop=m7")
-        try:
-            raise AssertionError(cluster.keelson("doctor", "--safe-to-stop=m5"))
-        except RuntimeError as refusal:
-            assert "replica set 1 would have 1 working voters" in str(refusal), refusal
+        cluster.refuses_to_stop(5, "replica set 1 would have 1 working voters")
         cluster.found()
 
         with cluster.suspended(2, 3):

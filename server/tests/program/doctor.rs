@@ -52,12 +52,16 @@ async fn it_follows_a_cluster_from_health_to_the_loss_of_its_quorum() {
     hosts.signal(2, "STOP");
     until(&hosts, 0, "doctor", 2, &["CRITICAL quorum-at-risk (m2)", "WARNING member-stalled (m2)"]).await;
     hosts.kill(2);
-    let text = until(&hosts, 0, "doctor --json", 2, &["member-down"]).await;
-    let report: Value = serde_json::from_str(&text).expect("JSON");
-    let findings = report["findings"].as_array().expect("a list").iter();
-    let findings = Value::from_iter(findings.map(|it| json!([it["severity"], it["name"], it["members"]])));
     let want = json!([["critical", "quorum-at-risk", ["m2"]], ["warning", "member-down", ["m2"]]]);
-    assert_eq!((&report["status"], findings), (&json!("critical"), want), "{report:#}");
+    within(DEADLINE, async || {
+        let (code, text) = at(&hosts, 0, "doctor --json");
+        let report: Value = serde_json::from_str(&text).expect("JSON");
+        let findings = report["findings"].as_array().expect("a list").iter();
+        let findings =
+            Value::from_iter(findings.map(|it| json!([it["severity"], it["name"], it["members"]])));
+        if code == 2 && report["status"] == "critical" && findings == want { Ok(()) } else { Err(text) }
+    })
+    .await;
     until(&hosts, 0, "doctor --safe-to-stop=m1", 2, &["needs 2", "m2 is down"]).await;
     until(&hosts, 0, "doctor --safe-to-stop=m2", 0, &[]).await;
     until(&hosts, 0, "top --once", 0, &["member m2 is unreachable (seen by m"]).await;
@@ -124,7 +128,7 @@ async fn a_bundle_has_no_value_credential_or_key_name() {
     let policy = "quotas: [{prefix: /planted-quota/, soft_keys: 1}]\n\
                   rate_limits: [{prefix: /planted-limit/, requests_per_second: 1}]";
     std::fs::write(hosts.root().join("policy.yaml"), policy).expect("written");
-    for words in ["policy set policy.yaml", "ranges split /planted-split"] {
+    for words in ["policy set policy.yaml", "ranges split --at=/planted-split"] {
         succeeds(&mut hosts.keelson(&format!("{words} --endpoints={}", hosts.client_url(0))));
     }
     let connection = hosts.connect(0).await;
@@ -147,12 +151,19 @@ async fn a_bundle_has_no_value_credential_or_key_name() {
             _ = soon(connection.kv().put(with_token(&*token, request))).await;
         }
         _ = std::fs::remove_file(&path);
-        let (_, text) = at(&hosts, 0, &format!("doctor --bundle=report.tar.gz {root}"));
-        let shown = ["under /planted-limit/", "prefix /planted-quota/", "largest prefix is /planted-large/"];
+        let [doctor, top] = ["doctor --bundle=report.tar.gz", "top --once"].map(|it| format!("{it} {root}"));
+        let text = at(&hosts, 0, &doctor).1 + &at(&hosts, 0, &top).1;
+        let shown = [
+            "under /planted-limit/",
+            "prefix /planted-quota/",
+            "largest prefix is /planted-large/",
+            "Rejected: ",
+            "REJECTED/S",
+            "/planted-split",
+        ];
         if shown.iter().all(|key| text.contains(key)) { Ok(()) } else { Err(text) }
     })
     .await;
-    until(&hosts, 0, &format!("top --once {root}"), 0, &["Rejected: ", "REJECTED/S", "/planted-split"]).await;
 
     let (bytes, mut text) = (std::fs::read(&path).expect("the bundle"), String::new());
     flate2::read::GzDecoder::new(&bytes[..]).read_to_string(&mut text).expect("an archive of text files");

@@ -261,11 +261,12 @@ impl Cluster {
 
     /// What to call a replica set: a cluster that has only one does not name it.
     pub(super) fn set_label(&self, set: u32) -> String {
-        if self.sets() == [raft::sets::FIRST_SET] {
-            "the cluster".to_owned()
-        } else {
-            format!("replica set {set}")
-        }
+        if self.has_several_sets() { format!("replica set {set}") } else { "the cluster".to_owned() }
+    }
+
+    /// A member's set can be unknown only if there are several.
+    pub(super) fn has_several_sets(&self) -> bool {
+        self.members.iter().any(|member| member.set != Some(raft::sets::FIRST_SET))
     }
 
     /// The seconds since a Unix time in `report`, by that member's clock if it is known. Negative for the future.

@@ -230,8 +230,9 @@ fn each_fault_of_three_members_has_its_findings() {
 
 #[test]
 fn each_replica_set_has_its_own_quorum_and_quota() {
-    let table: [(Change, &str); 5] = [
+    let table: [(Change, &str); 6] = [
         (|_| {}, ""),
+        (|c| (2..9).for_each(|n| c.lose(n, Contact::NotAsked).members[n].set = None), ""),
         (|c| _ = c.kill(4), "!quorum-at-risk(m4) member-down(m4)"),
         (
             |c| _ = c.kill(4).kill(5).set(3, "keelson_set_has_leaders", 0),

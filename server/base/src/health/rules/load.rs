@@ -16,7 +16,7 @@ pub(super) fn rejections(cluster: &Cluster) -> Vec<Finding> {
     if all == 0 {
         return Vec::new();
     }
-    let mut evidence = format!("{all} requests were rejected in the last {} s", RECENT.as_secs());
+    let mut evidence = format!("rejected requests in the last {} s: {all}", RECENT.as_secs());
     if system > 0 {
         evidence += &format!(", {system} of them in class system");
     }

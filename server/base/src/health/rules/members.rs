@@ -73,12 +73,16 @@ pub(super) fn quorums(cluster: &Cluster) -> Vec<Finding> {
             }
         };
         if !has_quorum(cluster, set) {
-            let silent = Vec::from_iter(voters.iter().copied().filter(|it| it.contact != Contact::Responded));
-            let evidence = format!(
-                "{label} has no quorum, so writes fail: {} of {all} voters respond, and it needs {majority} with a leader",
-                all - silent.len()
-            );
-            let page = if cluster.sets().len() > 1 { "sets.md#failures" } else { "recovery.md" };
+            let silent = Vec::from_iter(voters.iter().copied().filter(|voter| is_silent(voter)));
+            let evidence = match all - silent.len() {
+                left if left < majority => {
+                    format!(
+                        "{label} has no quorum, so writes fail: {left} of {all} voters respond, and it needs {majority}"
+                    )
+                }
+                _ => format!("{label} seems to have no quorum: no voter that reports has a leader"),
+            };
+            let page = if cluster.has_several_sets() { "sets.md#failures" } else { "recovery.md" };
             let finding = Finding::new(Critical, "quorum-lost", &silent, &evidence);
             return Some(
                 finding
@@ -87,20 +91,19 @@ pub(super) fn quorums(cluster: &Cluster) -> Vec<Finding> {
         }
         let missing = Vec::from_iter(voters.iter().copied().filter(is_missing));
         let working = all - missing.len();
-        (all > 1 && working <= majority && voters.iter().all(|it| it.contact != Contact::NotAsked)).then(
-            || {
-                let evidence =
-                    format!("one more failure loses the quorum of {label}: {working} of {all} voters work");
-                let (advice, page) = match missing[..] {
-                    [] => ("Add a voter.", "cluster.md#add-a-member"),
-                    _ => (
-                        "Do not stop another member until these are back or replaced.",
-                        "cluster.md#replace-a-member",
-                    ),
-                };
-                Finding::new(Critical, "quorum-at-risk", &missing, &evidence).advise(advice, page)
-            },
-        )
+        let is_known = cluster.members.iter().all(|it| it.set.is_some() && it.contact != Contact::NotAsked);
+        (all > 1 && working <= majority && is_known).then(|| {
+            let evidence =
+                format!("one more failure loses the quorum of {label}: {working} of {all} voters work");
+            let (advice, page) = match missing[..] {
+                [] => ("Add a voter.", "cluster.md#add-a-member"),
+                _ => (
+                    "Do not stop another member until these are back or replaced.",
+                    "cluster.md#replace-a-member",
+                ),
+            };
+            Finding::new(Critical, "quorum-at-risk", &missing, &evidence).advise(advice, page)
+        })
     };
     cluster.sets().into_iter().filter_map(finding).collect()
 }
@@ -220,6 +223,10 @@ pub(super) fn elections(cluster: &Cluster) -> Vec<Finding> {
     Vec::from_iter((most.len() >= ELECTIONS).then_some(finding))
 }
 
+fn is_silent(member: &Member) -> bool {
+    matches!(member.contact, Contact::Down(_) | Contact::Hung(_))
+}
+
 fn has_leaders(report: &Report) -> bool {
     report.has_leader() && report.set_has_leaders()
 }
@@ -227,7 +234,7 @@ fn has_leaders(report: &Report) -> bool {
 /// False if too few voters respond, or none that reports has a leader. The first set votes in the home group.
 fn has_quorum(cluster: &Cluster, set: u32) -> bool {
     let voters = cluster.voters(set);
-    let silent = voters.iter().filter(|it| matches!(it.contact, Contact::Down(_) | Contact::Hung(_))).count();
+    let silent = voters.iter().filter(|voter| is_silent(voter)).count();
     let leads = |report: &Report| {
         if set == raft::sets::FIRST_SET { has_leaders(report) } else { report.set_has_leaders() }
     };

@@ -46,8 +46,9 @@ pub(super) fn corruption(cluster: &Cluster) -> Vec<Finding> {
         );
         // Metrics alone do not say when it was.
         if details.as_ref().map_or(found + repaired > 0.0, |details| details.found_corruption) {
-            let evidence =
-                format!("{name} found corrupt data; values and log entries repaired from peers: {repaired}");
+            let repairs =
+                (repaired > 0.0).then(|| format!("; values and log entries repaired from peers: {repaired}"));
+            let evidence = format!("{name} found corrupt data{}", repairs.unwrap_or_default());
             findings.push(
                 Finding::new(Warning, "corruption", &[member], &evidence)
                     .advise("Search its log for `corrupt`, and replace its disk soon.", "cluster.md#repair"),
