@@ -8,7 +8,7 @@ use crate::protocol::space::readable;
 pub(super) fn report(recovered: &Recovered) -> String {
     let Recovered { revision, highest, sets, unapplied, lost, revoked_keys, .. } = recovered;
     let mut lines = Vec::new();
-    for (set, end) in sets {
+    for (set, end) in sets.iter().filter(|_| sets.len() > 1) {
         lines.push(match end {
             Some(end) => format!("replica set {set}: its directory has every write up to revision {end}"),
             None => format!("replica set {set}: no directory"),

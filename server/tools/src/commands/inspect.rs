@@ -69,9 +69,10 @@ fn for_people(inventory: &Inventory, dictionaries: &[DictionaryContent], identit
     );
     for (group, bounds) in &inventory.log.groups {
         let applied = inventory.applied.groups.get(group).copied().unwrap_or(0);
+        let name = if inventory.log.groups.len() > 1 { format!("group {group}") } else { "raft".to_owned() };
         let _ = writeln!(
             text,
-            "group {group}: last log index {} (term {}), purged up to {}, flushed up to {applied}",
+            "{name}: last log index {} (term {}), purged up to {}, flushed up to {applied}",
             bounds.last.1, bounds.last.0, bounds.purged.1
         );
     }

@@ -29,7 +29,8 @@ pub(super) fn text(report: &Salvaged, directory: &Path) -> String {
     }
     for (group, lost) in &report.lost_entries {
         let (first, last) = (lost.start(), lost.end());
-        lines.push(format!("lost log entries: {first} to {last} of group {group}; their writes are missing"));
+        let of = if *group == 0 { String::new() } else { format!(" of group {group}") };
+        lines.push(format!("lost log entries: {first} to {last}{of}; their writes are missing"));
     }
     if report.is_log_end_unknown {
         lines.push("unknown end of the log: any number of later writes may be missing".to_owned());
