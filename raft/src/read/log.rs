@@ -71,7 +71,9 @@ pub struct LogEnd {
     pub position: LogPosition,
     /// The revision after it.
     pub revision: i64,
-    /// The current lease time, in milliseconds.
+    /// The leader's wall clock at the last batch, in Unix milliseconds.
+    pub wall_ms: u64,
+    /// Its lease time at that batch, in milliseconds.
     pub lease_ms: u64,
     /// As [`crate::Archive::stores`].
     pub stores: BTreeMap<u64, u64>,

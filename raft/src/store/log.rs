@@ -30,8 +30,7 @@ impl Store {
     fn log_end_boxed(&self, reader: u64, stored: u64) -> Boxed<'_, Result<LogEnd>> {
         boxed(async move {
             self.confirm_for_root().await?;
-            let Parts { applied, engine, leadership, log_holds, .. } = &*self.parts;
-            let lease_ms = leadership.lease_time_ms(applied);
+            let Parts { applied, engine, log_holds, .. } = &*self.parts;
             let describe = |home: &HomeState| {
                 let groups = home.groups.iter().map(|(group, state)| (*group, state.numbered.index + 1));
                 let floors = Vec::from_iter([(HOME, home.index)].into_iter().chain(groups));
@@ -42,7 +41,8 @@ impl Store {
                 let end = LogEnd {
                     position: LogPosition { index: home.index, mark: 0 },
                     revision: home.revision,
-                    lease_ms,
+                    wall_ms: home.wall_time_ms,
+                    lease_ms: home.lease_time_ms,
                     stores: home.member_stores().into(),
                     forks: home.forks().into(),
                     sets: stored_sets(home).into_iter().map(members).collect(),

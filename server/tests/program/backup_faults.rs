@@ -33,7 +33,8 @@ fn rot(place: &Place, marker: &str) {
     file.write_all_at(b"?", offset as u64).unwrap();
 }
 
-fn now() -> String {
+/// The time, once its millisecond has passed.
+pub(crate) fn now() -> String {
     let now = jiff::Timestamp::now();
     while jiff::Timestamp::now().as_millisecond() == now.as_millisecond() {}
     now.to_string()

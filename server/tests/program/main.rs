@@ -7,6 +7,7 @@ mod applied_metrics;
 mod audit;
 mod auto_join;
 mod backup_faults;
+mod backup_follow;
 mod backup_of_follower;
 mod backup_of_sets;
 mod backup_timer;

@@ -144,8 +144,11 @@ impl Extension {
         }
         let Extension { mut archive, mut state, compacted, .. } = self;
         let backup = &mut archive.stored.home;
-        state.history = std::mem::take(&mut backup.history);
-        state.compacted = if limit.compacts { compacted } else { backup.compacted };
+        let compacted = if limit.compacts { compacted } else { backup.compacted };
+        if std::mem::replace(&mut state.compacted, compacted) != compacted || !limit.compacts {
+            // The replay has shortened it too far.
+            state.history = std::mem::take(&mut backup.history);
+        }
         archive.engine.compact(state.compacted);
         let set = state.own_set;
         archive.stored.home = state;

@@ -1,13 +1,12 @@
 //! Exports the time of this member's last backup as a metric, and keeps it in the file `LAST-BACKUP` for the next
 //! start. A lost file only makes the backup look older, so it is neither verified nor repaired.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use engine::disk::Disk;
 use prometheus::{IntGauge, Registry};
 use raft::sealed_json;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use super::gauges;
 use crate::util::clock;
@@ -42,16 +41,24 @@ impl LastBackup {
         LastBackup { incremental, snapshot }
     }
 
-    /// Loads the times from the data directory `disk`. Returns the task that stores each change, and blocks on the
-    /// disk.
-    pub(crate) fn keep_in(&self, disk: Arc<dyn Disk>) -> impl Future<Output = Infallible> + Send + use<> {
+    /// Loads the times from the data directory `disk`. Returns the task that stores each change until the sender
+    /// of `ended` is dropped. It blocks on the disk.
+    pub(crate) fn keep_in(
+        &self,
+        disk: Arc<dyn Disk>,
+        mut ended: oneshot::Receiver<()>,
+    ) -> impl Future<Output = ()> + Send + use<> {
         let (gauges, changed) =
             ([self.incremental.0.clone(), self.snapshot.0.clone()], Arc::clone(&self.snapshot.1));
         let stored: [i64; 2] = sealed_json::load(&*disk, FILE).ok().flatten().unwrap_or_default();
         gauges.iter().zip(stored).for_each(|(gauge, seconds)| gauge.set(seconds.max(gauge.get())));
         async move {
             loop {
-                changed.notified().await;
+                tokio::select! {
+                    biased;
+                    () = changed.notified() => {}
+                    _ = &mut ended => return,
+                }
                 if let Err(error) = sealed_json::store(&*disk, FILE, &gauges.each_ref().map(IntGauge::get)) {
                     tracing::warn!(%error, "failed to record the time of a backup");
                 }

@@ -1,4 +1,5 @@
-//! The fixture of format version 10, in `simtest/compat/formats/10`: a restored member before and after its first start.
+//! The fixtures of format version 10, in `simtest/compat/formats/10`: a restored member before and after its first start,
+//! and a location that was followed.
 
 use std::path::Path;
 
@@ -20,4 +21,18 @@ async fn a_restored_member_opens_before_and_after_its_bump() {
     let restored = fixture.record.iter().filter(|it| it.starts_with("key ") && !it.contains("/a/counter"));
     let lost = Vec::from_iter(restored.filter(|line| !served.contains(line)));
     assert!(lost.is_empty(), "{lost:?}");
+}
+
+#[test]
+fn a_followed_location_has_every_revision() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../simtest/compat/formats/10/followed.tar.gz");
+    compat::archive::unpack(&archive, &dir);
+    let fixture = Fixture { dir, record: Vec::new() };
+    fixture.check("check backup --identity identity.txt", Ok("all intact"));
+    // Only increments have revisions 2 and 3, and those after 4.
+    for (revisions, want) in [("1..3", "2 created"), ("4..", "3 changed")] {
+        fixture.check(&format!("diff --from backup --identity identity.txt --rev {revisions}"), Ok(want));
+    }
+    fixture.check("restore --from backup --identity identity.txt --data-dir m1", Ok("up to revision 7"));
 }

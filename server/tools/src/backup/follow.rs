@@ -54,7 +54,7 @@ use metrics::Metrics;
 
 /// How often the log is copied. It leaves time to find another member within five seconds.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The pause after a backup that was taken out of turn. It doubles with each further one, so that a follower
+/// The pause after a backup. It doubles with each urgent one in a row, so that a follower
 /// which cannot keep up makes no more checkpoints than one that can.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The pause after a backup that failed because the cluster was unavailable.
@@ -170,7 +170,7 @@ fn run(
                     }
                 }
             }
-            if !is_saving && schedule.begin(copier.needs_backup(), copier.has_use_for_backup()) {
+            if !is_saving && schedule.begin(copier.need()) {
                 copier.begin_backup();
                 is_saving = order.send(()).is_ok();
             }
@@ -196,6 +196,19 @@ fn save_and_fold(
     catalogue.fold()?;
     metrics.gaps.set(catalogue.gaps().len() as i64);
     Ok(catalogue.newest()?.clone())
+}
+
+/// How soon the copier wants a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Need {
+    /// It would have nothing new.
+    None,
+    /// When the interval has passed.
+    InTurn,
+    /// Now, since the increments would slow a restore down.
+    Early,
+    /// Now, since the copy may not go on without one.
+    Urgent,
 }
 
 /// Decides when the next backup begins.
@@ -225,13 +238,16 @@ impl Schedule {
         }
     }
 
-    /// Whether a backup begins now: out of turn if it `is_needed`, and in its turn if it `is_useful`.
-    fn begin(&mut self, is_needed: bool, is_useful: bool) -> bool {
-        let (elapsed, is_needed) = (self.begun.elapsed(), is_needed || self.is_owed);
-        if Instant::now() < self.paused_until || !is_needed && (!is_useful || elapsed < self.interval) {
+    /// Whether a backup begins now.
+    fn begin(&mut self, need: Need) -> bool {
+        let (elapsed, need) = (self.begun.elapsed(), if self.is_owed { Need::Urgent } else { need });
+        if Instant::now() < self.paused_until
+            || need == Need::None
+            || need == Need::InTurn && elapsed < self.interval
+        {
             return false;
         }
-        if !is_needed || elapsed >= self.interval.saturating_mul(2) {
+        if need != Need::Urgent || elapsed >= self.interval.saturating_mul(2) {
             self.pause = PAUSE_MIN;
         }
         self.begun = Instant::now();
@@ -258,14 +274,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn backups_out_of_turn_slow_down_and_an_idle_cluster_gets_none() {
-        for (is_needed, is_useful, want, why) in [
-            (false, false, 1, "an idle cluster has only the first"),
-            (false, true, 15, "one every four minutes"),
-            (true, true, 22, "a follower that never keeps up takes few more"),
+        for (need, want, why) in [
+            (Need::None, 1, "an idle cluster has only the first"),
+            (Need::InTurn, 15, "one every four minutes"),
+            (Need::Urgent, 22, "a follower that never keeps up takes few more"),
         ] {
             let (mut schedule, mut count) = (Schedule::new(Duration::from_secs(240)), 0);
             for _ in 0..3600 {
-                if schedule.begin(is_needed, is_useful) {
+                if schedule.begin(need) {
                     count += 1;
                     schedule.finish(None);
                 }

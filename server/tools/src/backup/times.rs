@@ -134,7 +134,7 @@ impl Catalogue {
     fn covers_until_made(&self, backup: &Backup) -> bool {
         self.newest_readable() == Some(backup)
             && !backup.lacked_quorum()
-            && backup.clocks.is_none_or(|clocks| backup.end_ms().saturating_sub(clocks.wall_ms) <= STEP_MS)
+            && backup.cluster_end_ms().is_none_or(|end_ms| backup.end_ms().saturating_sub(end_ms) <= STEP_MS)
     }
 
     /// The intervals of the histories that had not been replaced by `time_ms`.

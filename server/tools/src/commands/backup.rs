@@ -55,7 +55,7 @@ struct Flags {
     #[arg(long, conflicts_with_all = ["list", "check", "dry_run", "from_data_dir", "clean"])]
     #[arg(conflicts_with_all = ["allow_stale", "accept_fresh_start", "reinstate"])]
     follow: bool,
-    /// With --follow, the time between two backups while the cluster changes. A restore replays the writes since
+    /// With --follow, the longest time between two backups while the cluster changes. A restore replays the writes since
     /// the last one in memory
     #[arg(long, value_name = "DURATION", default_value = "4m", value_parser = positive, requires = "follow")]
     backup_interval: Duration,

@@ -104,13 +104,12 @@ where
     let (passwords, hashing) =
         Passwords::new(settings.auth.bcrypt_cost, store.shed_counter(None), store.cpu_shortage());
     let (checkpoints, copying) = Checkpoints::new(settings.data_dir.clone());
-    let recording = metrics.last_backup.keep_in(Arc::clone(store.engine().disk()));
+    // On a thread of its own, so that a backup still gets its error while a sync hangs.
+    let (serves_backups, ended) = tokio::sync::oneshot::channel::<()>();
+    let recording = metrics.last_backup.keep_in(Arc::clone(store.engine().disk()), ended);
     let copying = async move {
-        tokio::select! {
-            biased;
-            never = recording => match never {},
-            () = copying => {}
-        }
+        copying.await;
+        drop(serves_backups);
     };
     let (readers, reading) = Readers::new(store.shed_counter(Some(raft::policy::Method::Snapshot)));
     let (workers, decompressing) = Workers::new(host.spawners().len());
@@ -119,6 +118,7 @@ where
     let behind = host
         .run_batch("keelson-hash", Box::pin(hashing))
         .and_then(|()| host.run_batch("keelson-backup", Box::pin(copying)))
+        .and_then(|()| host.run_batch("keelson-dates", Box::pin(recording)))
         .and_then(|()| host.run_batch("keelson-history", Box::pin(reading)))
         .and_then(|()| decompressing.into_iter().try_for_each(run_worker));
     let stopping = FlagPole::new();

@@ -2,7 +2,7 @@
 //!
 //! LAYOUT
 //! * The name has all metadata, so a listing tells how far a location reaches:
-//!   `log-CHAIN-AFTER-INDEX-MARK-REVISION-MADE-WALL-LEASE`, and `.age` if it is encrypted.
+//!   `log-CHAIN-AFTER-INDEX-MARK-REVISION-MADE-MEMBER-WALL-LEASE`, and `.age` if it is encrypted.
 //! * The content is a row of frames, each with one page of the log, which is encrypted by itself. So increments
 //!   are merged by joining them, without a key. Little-endian; the CRC-32 covers the index and the page as stored.
 //!
@@ -30,17 +30,21 @@ pub(in super::super) struct Increment {
     pub(in super::super) revision: i64,
     /// The log has every write that was acknowledged before this time of the follower's host, in Unix milliseconds.
     pub(in super::super) made_ms: u64,
-    /// The member's clocks at about that time.
+    /// The member's clock just after that time.
+    pub(in super::super) member_ms: u64,
+    /// The leader's clocks at the last batch.
     pub(in super::super) clocks: Clocks,
     pub(in super::super) is_encrypted: bool,
 }
 
 impl Increment {
     pub(in super::super) fn name(&self) -> String {
-        let Increment { chain, after, end: LogPosition { index, mark }, revision, made_ms, .. } = self;
+        let Increment {
+            chain, after, end: LogPosition { index, mark }, revision, made_ms, member_ms, ..
+        } = self;
         let (Clocks { wall_ms, lease_ms }, age) = (self.clocks, if self.is_encrypted { AGE } else { "" });
         format!(
-            "{INCREMENT}{chain}-{after:012}-{index:012}-{mark}-{revision}-{made_ms}-{wall_ms}-{lease_ms}{age}"
+            "{INCREMENT}{chain}-{after:012}-{index:012}-{mark}-{revision}-{made_ms}-{member_ms}-{wall_ms}-{lease_ms}{age}"
         )
     }
 
@@ -48,14 +52,15 @@ impl Increment {
     pub(in super::super) fn parse(name: &str) -> Option<Increment> {
         let plain = name.strip_suffix(AGE);
         let numbers = plain.unwrap_or(name).strip_prefix(INCREMENT)?.split('-').map(|it| it.parse().ok());
-        let numbers: [u64; 8] = numbers.collect::<Option<Vec<_>>>()?.try_into().ok()?;
-        let [chain, after, index, mark, revision, made_ms, wall_ms, lease_ms] = numbers;
+        let numbers: [u64; 9] = numbers.collect::<Option<Vec<_>>>()?.try_into().ok()?;
+        let [chain, after, index, mark, revision, made_ms, member_ms, wall_ms, lease_ms] = numbers;
         let increment = Increment {
             chain,
             after,
             end: LogPosition { index, mark: mark.try_into().ok()? },
             revision: revision.try_into().ok()?,
             made_ms,
+            member_ms,
             clocks: Clocks { wall_ms, lease_ms },
             is_encrypted: plain.is_some(),
         };
@@ -104,6 +109,7 @@ pub(super) mod tests {
             end: LogPosition { index, mark: 7 },
             revision: index.cast_signed(),
             made_ms: index * 1000,
+            member_ms: index * 1000,
             clocks: Clocks { wall_ms: index * 1000, lease_ms: 0 },
             is_encrypted: false,
         }
@@ -115,7 +121,7 @@ pub(super) mod tests {
             assert_eq!(Increment::parse(&increment.name()), Some(increment));
             assert_eq!(Increment::parse(&(increment.name() + ".part")), None);
         }
-        for name in ["log-", "log-notes", "log-1-3-5-7-5-5000-5000-0", &increment(5, 5).name()] {
+        for name in ["log-", "log-notes", "log-1-3-5-7-5-5000-5000-5000-0", &increment(5, 5).name()] {
             assert_eq!(Increment::parse(name), None, "{name}");
         }
     }

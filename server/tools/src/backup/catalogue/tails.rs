@@ -31,6 +31,8 @@ pub(in super::super) struct Tail {
     end: LogPosition,
     /// It has every write that was acknowledged before this time, in Unix milliseconds.
     end_ms: u64,
+    /// A member's clock at that time, unless it ends with the next backup.
+    member_ms: Option<u64>,
     /// Whether an increment is missing between its end and later ones.
     is_broken: bool,
 }
@@ -41,6 +43,11 @@ impl Backup {
     #[must_use]
     pub fn end_ms(&self) -> u64 {
         self.tail.as_ref().map_or(self.made_ms, |tail| tail.end_ms)
+    }
+
+    /// What the cluster's clock showed at [`Backup::end_ms`], if that is known.
+    pub(in super::super) fn cluster_end_ms(&self) -> Option<u64> {
+        self.tail.as_ref().and_then(|tail| tail.member_ms).or(self.clocks.map(|clocks| clocks.wall_ms))
     }
 
     /// The chain and the last home entry of the backup with its tail; `None` unless a follower took it.
@@ -85,23 +92,28 @@ impl Backup {
             ((self.revision, self.changed_ms, self.clocks), next.is_none() && rest.peek().is_some());
         let idle = idle.filter(|it| (it.chain, it.end) == (chain, end) && next.is_none());
         let last = increments.last().into_iter().chain(idle).max_by_key(|it| it.made_ms);
-        let end_ms = match (next.zip(goal).filter(|(_, goal)| goal.index <= end.index), last) {
+        let (end_ms, member_ms) = match (next.zip(goal).filter(|(_, goal)| goal.index <= end.index), last) {
             (Some((next, goal)), _) => {
                 (self.revision, self.changed_ms, self.clocks, end) =
                     (next.revision, next.changed_ms, next.clocks, goal);
-                next.made_ms
+                (next.made_ms, None)
             }
             (None, Some(last)) => {
                 (self.revision, self.clocks) = (last.revision, Some(last.clocks));
-                self.changed_ms =
-                    increments.iter().map(|it| it.clocks.wall_ms).fold(self.changed_ms, u64::max);
-                last.made_ms
+                self.changed_ms = self.changed_ms.max(last.clocks.wall_ms);
+                (last.made_ms, Some(last.member_ms))
             }
-            (None, None) if is_broken => self.made_ms,
+            (None, None) if is_broken => (self.made_ms, None),
             (None, None) => return,
         };
-        self.tail =
-            Some(Box::new(Tail { own, increments, end, end_ms: end_ms.max(self.made_ms), is_broken }));
+        self.tail = Some(Box::new(Tail {
+            own,
+            increments,
+            end,
+            end_ms: end_ms.max(self.made_ms),
+            member_ms,
+            is_broken,
+        }));
     }
 }
 

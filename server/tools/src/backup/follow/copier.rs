@@ -18,7 +18,7 @@ use super::super::meter::Meter;
 use super::super::storage::Upload;
 use super::metrics::Metrics;
 use super::reader::{Confirmed, Reader};
-use super::{FollowOptions, INTERVAL};
+use super::{FollowOptions, INTERVAL, Need};
 use crate::client::ClientError;
 use crate::util::clock;
 
@@ -30,6 +30,9 @@ const FAILOVER_PAUSE: Duration = Duration::from_millis(100);
 const PENDING_BYTES_MAX: usize = 8 << 20;
 /// The number of increments from which a backup is worth taking although nothing has changed.
 const IDLE_INCREMENTS_MAX: u32 = 120;
+/// Increments are folded early once they have half the size of their backup, and this many bytes. The member begins
+/// a new segment that often anyway.
+const EARLY_BYTES_MIN: u64 = 64 << 20;
 
 /// Why a step has failed.
 #[derive(Debug, thiserror::Error)]
@@ -83,6 +86,14 @@ impl Cursor {
     }
 }
 
+/// What was stored since the last backup began.
+#[derive(Debug, Clone, Copy, Default)]
+struct Copied {
+    increments: u32,
+    bytes: u64,
+    has_changes: bool,
+}
+
 /// The state of the copy.
 pub(super) struct Copier<'a> {
     options: &'a FollowOptions<'a>,
@@ -101,8 +112,7 @@ pub(super) struct Copier<'a> {
     /// Whether one of those found that the log does not continue, or could not write to the location.
     is_lost: bool,
     cannot_write: bool,
-    /// The number of increments since the last backup began, and whether one had changes.
-    since_backup: (u32, bool),
+    since_backup: Copied,
 }
 
 impl<'a> Copier<'a> {
@@ -120,23 +130,24 @@ impl<'a> Copier<'a> {
             failures: (0, String::new()),
             is_lost: false,
             cannot_write: false,
-            since_backup: (0, false),
+            since_backup: Copied::default(),
         }
     }
 
-    /// Whether the copy may not go on without a new backup, which also opens the location again if it fails.
-    pub(super) fn needs_backup(&self) -> bool {
-        self.cursor.is_none() || self.is_lost || self.cannot_write
-    }
-
-    /// Whether a backup would have newer data than the last, or replace many increments.
-    pub(super) fn has_use_for_backup(&self) -> bool {
-        let (increments, has_changes) = self.since_backup;
-        has_changes || increments >= IDLE_INCREMENTS_MAX || self.failures.0 > 0
+    pub(super) fn need(&self) -> Need {
+        let Copied { increments, bytes, has_changes } = self.since_backup;
+        match &self.cursor {
+            // A backup that fails has the location opened again.
+            Some(_) if self.is_lost || self.cannot_write => Need::Urgent,
+            None => Need::Urgent,
+            Some(cursor) if bytes >= EARLY_BYTES_MIN.max(cursor.base.bytes() / 2) => Need::Early,
+            _ if has_changes || increments >= IDLE_INCREMENTS_MAX || self.failures.0 > 0 => Need::InTurn,
+            _ => Need::None,
+        }
     }
 
     pub(super) fn begin_backup(&mut self) {
-        self.since_backup = (0, false);
+        self.since_backup = Copied::default();
     }
 
     /// Notes a new `backup`. If the copy has to resume from that, returns when it should.
@@ -203,7 +214,8 @@ impl<'a> Copier<'a> {
             end: confirmed.end.position,
             revision: confirmed.end.revision,
             made_ms,
-            clocks: Clocks { wall_ms: confirmed.wall_ms, lease_ms: confirmed.end.lease_ms },
+            member_ms: confirmed.member_ms,
+            clocks: Clocks { wall_ms: confirmed.end.wall_ms, lease_ms: confirmed.end.lease_ms },
             is_encrypted: self.options.recipients.is_some(),
         };
         let (name, mut upload) = (increment.name(), None);
@@ -274,7 +286,8 @@ impl<'a> Copier<'a> {
         self.writer.finish(&name, upload.take().expect("it was just written"))?;
         self.cursor().restart_at(read);
         self.signed = Some(Instant::now());
-        self.since_backup = (self.since_backup.0 + 1, self.since_backup.1 || has_changes);
+        self.since_backup.increments += 1;
+        self.since_backup.has_changes |= has_changes;
         Ok(true)
     }
 
@@ -306,6 +319,7 @@ impl<'a> Copier<'a> {
             None => upload.insert(self.writer.create(name)?),
         };
         let pending = std::mem::take(&mut self.cursor().pending);
+        self.since_backup.bytes += pending.len() as u64;
         upload.write(&pending).map_err(|error| self.writer.failed(name, &error))
     }
 

@@ -28,7 +28,7 @@ pub(super) struct Confirmed {
     pub(super) end: LogEnd,
     pub(super) cluster_id: u64,
     /// The member's clock, in Unix milliseconds.
-    pub(super) wall_ms: u64,
+    pub(super) member_ms: u64,
 }
 
 /// The connections through which the log is read.
@@ -76,7 +76,7 @@ impl Reader {
         let pb::LogEndResponse { header, end, time_ms } = response.into_inner();
         let end = serde_json::from_str(&end).map_err(|error| invalid(&error.to_string()))?;
         let ResponseHeader { cluster_id, .. } = header.unwrap_or_default();
-        Ok(Confirmed { end, cluster_id, wall_ms: time_ms })
+        Ok(Confirmed { end, cluster_id, member_ms: time_ms })
     }
 
     /// Reads the next page of the home log after `after` and towards `end`, with the first member's other groups.
