@@ -17,6 +17,14 @@ define release 'build cargo jq dpkg-deb dpkg-shlibdeps readelf' 'The files that 
 define release-files 'release-files etcd helm jq root ip dpkg-deb' 'Those files have the same binaries, the charts lint, and the package installs'
 arguments "$RELEASE_FILES"
 
+define backup/follow "$loaded etcd" 'A follower under load and compactions loses at most 5 s when all is killed'
+arguments --seconds 120 --backup-interval 50s
+quick --seconds 20 --rate 200
+long --seconds 600
+define backup/follow-s3 "$loaded etcd weed age-keygen" 'The same with two replica sets, encryption, and S3 that has an outage' \
+  scripts/tests/backup/follow.sh --s3 --encrypt --sets --outage
+arguments --seconds 120 --rate 1000 --backup-interval 50s
+long --seconds 600
 define backup/life 'build cargo' "A backup location's life against a model, from 20 seeds" \
   env BACKUP_SEEDS="$(seeds 20)" cargo test --workspace --test api backup_life
 define backup/manual "$member etcd age-keygen" 'The examples of backup.md, and the recovery from a lost quorum in cluster.md'

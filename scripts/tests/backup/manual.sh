@@ -29,7 +29,11 @@ accident() {
 }
 
 examples cluster.md 'Start a local cluster' 'Stop and restart'
-examples backup.md 'Take a backup' 'Restore a cluster'
+examples backup.md 'Follow the cluster' 'Check the location' 's/$/ \&/'
+follower=$!
+await "$follower" test -e followed/follower.backup
+examples backup.md 'Check the location' 'Restore a cluster'
+stop_processes TERM "$follower"
 expect_colour green
 accident
 examples backup.md 'Restore a cluster' 'Use S3'
@@ -52,6 +56,6 @@ examples cluster.md 'Recover from quorum loss' 'Bootstrap automatically'
 expect_colour green
 keelson restore --from survivor-backup --data-dir from-survivor
 keelson backup --to backups
-[ "$(keelson backup --to backups --list | grep -vc predates)" = 1 ] || fail "the recovered cluster has not started a new history"
+[ "$(keelson backup --to backups --list | grep '^[0-9]' | grep -vc predates)" = 1 ] || fail "the recovered cluster has not started a new history"
 keelson check backups
 echo "all examples work"

@@ -8,31 +8,20 @@
 # random) is the first of 12 ports.
 set -euo pipefail
 . "$(dirname "$0")/../../lib.sh"
+. "$(dirname "$0")/../s3-server.sh"
 [ $# -eq 0 ] || usage
 SERVER=$(realpath "${SERVER:-$ROOT/target/release/keelson}")
-: "${WEED:=weed}" "${PORT:=$(random_port)}"
+: "${PORT:=$(random_port)}"
 need "build it, or set SERVER" "$SERVER"
-need "install SeaweedFS, or set WEED" "$WEED"
 need "run scripts/peers/etcd.sh" "$PEERS/bin/etcdctl"
 source=$PORT restored=$((PORT + 2)) s3=$((PORT + 4)) pids=()
 dir=$(mktemp -d)
 trap 'stop_processes KILL "${pids[@]}"; rm -rf "$dir"' EXIT
 cd "$dir"
 
-# Nothing of the user's AWS settings is used.
-unset "${!AWS_@}"
-export HOME=$dir NO_PROXY=127.0.0.1 AWS_ENDPOINT_URL=http://127.0.0.1:$s3 AWS_METADATA_ENDPOINT=http://127.0.0.1:$s3
-export AWS_ACCESS_KEY_ID=keelson AWS_SECRET_ACCESS_KEY=secret
-echo '{"identities": [{"name": "k", "credentials": [{"accessKey": "keelson", "secretKey": "secret"}], "actions": ["Admin"]}]}' >s3.json
-mkdir weed
-"$WEED" server -dir weed -ip 127.0.0.1 -ip.bind 127.0.0.1 -master.telemetry=false -master.volumeSizeLimitMB 256 -volume.max 20 \
-  -s3 -s3.config s3.json -s3.port "$s3" -s3.port.grpc $((PORT + 5)) -s3.port.iceberg 0 -master.port $((PORT + 6)) \
-  -master.port.grpc $((PORT + 7)) -volume.port $((PORT + 8)) -volume.port.grpc $((PORT + 9)) -filer.port $((PORT + 10)) \
-  -filer.port.grpc $((PORT + 11)) >weed.log 2>&1 &
-weed=$!
+start_s3 "$s3"
+weed=$S3_PID
 pids+=("$weed")
-await "$weed" curl -fsm5 "$AWS_ENDPOINT_URL/healthz" || { tail weed.log; exit 1; }
-await "$weed" curl -fsm5 -X POST "http://127.0.0.1:$((PORT + 10))/buckets/backups/"
 
 # succeeds TEXT ARGUMENT... and fails TEXT ARGUMENT...: how keelson must end, and what it must print.
 succeeds() { "$SERVER" "${@:2}" >out 2>&1 || { cat out; exit 1; }; printed "$1"; }
