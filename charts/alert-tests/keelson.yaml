@@ -368,6 +368,17 @@ tests:
       exp_annotations: {summary: "No member has been backed up for 26 hours. Check the backup job."}}]}
   - {alertname: KeelsonNoRecentBackup, eval_time: 28h, exp_alerts: []}
 
+- name: a follower dies while a second one waits, and that takes over late
+  interval: 1m
+  input_series:
+  - {series: 'keelson_backup_current_timestamp_seconds{instance="a"}', values: 0+60x20}
+  - {series: 'keelson_backup_current_timestamp_seconds{instance="b"}', values: 0x39 2400+60x10}
+  alert_rule_test:
+  - {alertname: KeelsonBackupBehind, eval_time: 25m, exp_alerts: []}
+  - {alertname: KeelsonBackupBehind, eval_time: 29m, exp_alerts: [{exp_labels: {severity: warning},
+      exp_annotations: {summary: "The backups lack the writes of over five minutes. Check the log of `keelson backup --follow`."}}]}
+  - {alertname: KeelsonBackupBehind, eval_time: 41m, exp_alerts: []}
+
 - name: certificates that last 15 days, 3 days and 1 day
   interval: 1m
   input_series:

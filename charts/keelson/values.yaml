@@ -50,16 +50,17 @@ service:
   type: ClusterIP
   annotations: {}
 
-# A CronJob that runs `keelson backup`.
+# Runs `keelson backup`.
 backup:
   enabled: false
-  # In cron's format. Without it: every four minutes, which leaves no gaps under kube-apiserver's compaction.
+  # For a CronJob, in cron's format. Without it, a Deployment follows the cluster, and stores each write within seconds.
+  # An image up to 0.1.6 cannot follow, nor can --clean or --allow-stale in `args`: those get a CronJob for every four minutes.
   schedule: ""
   # Retention by age, such as 90min, 36h, 7d, 4w or "3 months". It replaces `keep`.
   keepFor: ""
   # Retention without keepFor: without a schedule, in quarters of an hour, so this is a week; with one, the number of backups.
   keep: 672
-  # A run that takes longer is stopped; the next one reuses what it copied.
+  # A run of the CronJob that takes longer is stopped; the next one reuses what it copied.
   activeDeadlineSeconds: 3600
   # Used unless s3.url is set.
   volume:

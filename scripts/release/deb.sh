@@ -36,7 +36,7 @@ trap 'rm -rf "$work"' EXIT
 tree=$work/debian/keelson
 doc=$tree/usr/share/doc/keelson
 install -D -m 755 "$binary" "$tree/usr/bin/keelson"
-install -D -m 644 -t "$tree/lib/systemd/system" packaging/debian/{keelson.service,keelson-backup.service,keelson-backup.timer}
+install -D -m 644 -t "$tree/lib/systemd/system" packaging/debian/keelson{.service,-backup.service,-backup.timer,-backup-follow.service}
 install -D -m 600 packaging/debian/backup.env "$tree/etc/keelson/backup.env"
 install -D -m 644 packaging/debian/keelson.yaml "$tree/etc/keelson/keelson.yaml"
 scripts/release/manual.sh "$doc"

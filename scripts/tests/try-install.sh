@@ -5,7 +5,7 @@
 #
 #   binary   `cargo install --locked --git file://...` gives a keelson that serves etcdctl.
 #   deb      The Debian package of that binary installs, the unit's command serves etcdctl as the package's user, and the data survives
-#            a reinstall and a purge. The backup timer is off, and its command stores a backup. It passes scripts/checks/package-docs.sh.
+#            a reinstall and a purge. The backup units are off, and their commands store backups. It passes scripts/checks/package-docs.sh.
 #            Needs root on Debian. systemd itself does not run.
 #   crates   One new crate runs the example of keelson-engine's README against the .crate file, another against the git URL.
 #
@@ -77,7 +77,7 @@ try_package() {
   expect "configuration after an upgrade" "$(tail -1 "$root/etc/keelson/keelson.yaml")" '# edited'
   if [ -x "$root/usr/bin/systemd-analyze" ]; then
     expect "systemd-analyze verify" \
-      "$(inside systemd-analyze verify --recursive-errors=no /lib/systemd/system/keelson{.service,-backup.service,-backup.timer} 2>&1)" ''
+      "$(inside systemd-analyze verify --recursive-errors=no /lib/systemd/system/keelson{.service,-backup{.service,.timer,-follow.service}} 2>&1)" ''
   else
     echo "systemd-analyze is not installed: the units were not verified" >&2
   fi
@@ -97,9 +97,12 @@ try_package() {
 try_backup_timer() {
   local settings backup
   settings=$(unit EnvironmentFile keelson-backup)
-  # The shell reads these variables, and expands them, as systemd does.
-  backup="set -a; . $settings; exec setpriv --reuid $(unit User keelson-backup) --regid $(unit Group keelson-backup) --init-groups \
-    $(unit ExecStart keelson-backup | sed 's/[$]{[A-Z_]*}/"&"/g')"
+  # command_of UNIT [WRAPPER]: the shell reads these variables, and expands them, as systemd does.
+  command_of() {
+    echo "set -a; . $(unit EnvironmentFile "$1"); exec ${2:-} setpriv --reuid $(unit User "$1") --regid $(unit Group "$1") --init-groups \
+      $(unit ExecStart "$1" | sed 's/[$]{[A-Z_]*}/"&"/g')"
+  }
+  backup=$(command_of keelson-backup)
   expect "enabled units" "$(inside find /etc/systemd /lib/systemd -type l -name 'keelson*')" ''
   expect "backup settings" "$(inside stat -c '%U %a' "$settings")" 'root 600'
   expect "a backup without a location" "$(inside sh -c "$backup" 2>&1 | grep -om1 -e --to)" --to
@@ -108,6 +111,7 @@ try_backup_timer() {
   inside sed -i 's,^BACKUP_TO=,&"/srv/keelson backups",' "$settings"
   inside dpkg --install /run/keelson.deb
   inside sh -c "$backup"
+  expect "the follower" "$(inside sh -c "$(command_of keelson-backup-follow 'timeout 10')" 2>&1 | grep -om1 copied)" copied
   inside keelson backup --to '/srv/keelson backups' --check
   inside mkdir -p /etc/systemd/system/timers.target.wants
   inside ln -s /lib/systemd/system/keelson-backup.timer /etc/systemd/system/timers.target.wants

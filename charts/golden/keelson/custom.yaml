@@ -71,6 +71,100 @@ spec:
   - {name: metrics, port: 2381, targetPort: metrics}
 
 ---
+# Source: keelson/templates/backup.yaml
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: keelson-backup
+  namespace: ops
+  labels:
+    app.kubernetes.io/name: keelson-backup
+    app.kubernetes.io/instance: keelson
+    app.kubernetes.io/version: "0.1.7"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: keelson-0.1.7
+    team: storage
+spec:
+  replicas: 1
+  # The volume can be attached to one node only.
+  strategy: {type: Recreate}
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: keelson-backup
+      app.kubernetes.io/instance: keelson
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/instance: keelson
+        app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/name: keelson-backup
+        app.kubernetes.io/version: 0.1.7
+        helm.sh/chart: keelson-0.1.7
+        role: backup
+        team: storage
+      annotations:
+        example.com/mesh: "off"
+    spec:
+      automountServiceAccountToken: false
+      # A Service named keelson would set KEELSON_* variables, which the server reads as flags.
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+      serviceAccountName: "keelson-backup"
+      containers:
+      - name: backup
+        image: "keelson:0.1.7@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
+        imagePullPolicy: IfNotPresent
+        securityContext:
+          allowPrivilegeEscalation: false
+        args:
+        - backup
+        - --follow
+        - --listen-metrics=0.0.0.0:2383
+        # In a fixed order, not through the Service: backups of the same member share their files.
+        - --endpoints=https://keelson-0.keelson-peers.ops.svc:2379,https://keelson-1.keelson-peers.ops.svc:2379,https://keelson-2.keelson-peers.ops.svc:2379,https://keelson-3.keelson-peers.ops.svc:2379,https://keelson-4.keelson-peers.ops.svc:2379
+        - "--to=s3://backups/keelson/main"
+        - --keep=3750000
+        - "--recipient=age1n3pjyrhkx3u5urykwc8s49vz5ajfutfmm4ft2jyw4uqjlf547d9s5f9mjc"
+        - --cacert=/etc/keelson/client/ca.crt
+        - --cert=/etc/keelson/client/tls.crt
+        - --key=/etc/keelson/client/tls.key
+        - --rate=50MiB
+        env:
+        - name: AWS_CA_BUNDLE
+          value: /etc/keelson/s3/ca.crt
+        - name: AWS_ENDPOINT_URL
+          value: https://s3.example.com:9000
+        - name: AWS_REGION
+          value: basement
+        - name: AWS_REQUEST_CHECKSUM_CALCULATION
+          value: when_required
+        - name: AWS_S3_ADDRESSING_STYLE
+          value: virtual
+        - name: AWS_TIMEOUT
+          value: 10m
+        envFrom:
+        - secretRef: {name: "keelson-s3"}
+        resources:
+          requests:
+            cpu: 50m
+            memory: 128Mi
+        ports:
+        - {name: metrics, containerPort: 2383}
+        volumeMounts:
+        - {name: tmp, mountPath: /tmp}
+        - {name: client-tls, mountPath: /etc/keelson/client, readOnly: true}
+        - {name: s3-ca, mountPath: /etc/keelson/s3, readOnly: true}
+      volumes:
+      - {name: tmp, emptyDir: {}}
+      - name: client-tls
+        secret: {secretName: "keelson-backup"}
+      - name: s3-ca
+        configMap:
+          name: "company-ca"
+          items: [{key: "bundle.pem", path: ca.crt}]
+
+---
 # Source: keelson/templates/statefulset.yaml
 apiVersion: apps/v1
 kind: StatefulSet
@@ -205,92 +299,3 @@ spec:
     spec:
       accessModes: [ReadWriteOnce]
       resources: {requests: {storage: 10Gi}}
----
-# Source: keelson/templates/backup.yaml
-apiVersion: batch/v1
-kind: CronJob
-metadata:
-  name: keelson-backup
-  namespace: ops
-  labels:
-    app.kubernetes.io/name: keelson-backup
-    app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.7"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.7
-    team: storage
-spec:
-  schedule: "*/4 * * * *"
-  concurrencyPolicy: Forbid
-  jobTemplate:
-    spec:
-      backoffLimit: 2
-      activeDeadlineSeconds: 3600
-      template:
-        metadata:
-          labels:
-            app.kubernetes.io/instance: keelson
-            app.kubernetes.io/managed-by: Helm
-            app.kubernetes.io/name: keelson-backup
-            app.kubernetes.io/version: 0.1.7
-            helm.sh/chart: keelson-0.1.7
-            role: backup
-            team: storage
-          annotations:
-            example.com/mesh: "off"
-        spec:
-          restartPolicy: Never
-          automountServiceAccountToken: false
-          # A Service named keelson would set KEELSON_* variables, which the server reads as flags.
-          enableServiceLinks: false
-          securityContext:
-            runAsNonRoot: true
-          serviceAccountName: "keelson-backup"
-          containers:
-          - name: backup
-            image: "keelson:0.1.7@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
-            imagePullPolicy: IfNotPresent
-            securityContext:
-              allowPrivilegeEscalation: false
-            args:
-            - backup
-            # In a fixed order, not through the Service: backups of the same member share their files.
-            - --endpoints=https://keelson-0.keelson-peers.ops.svc:2379,https://keelson-1.keelson-peers.ops.svc:2379,https://keelson-2.keelson-peers.ops.svc:2379,https://keelson-3.keelson-peers.ops.svc:2379,https://keelson-4.keelson-peers.ops.svc:2379
-            - "--to=s3://backups/keelson/main"
-            - --keep=3750000
-            - "--recipient=age1n3pjyrhkx3u5urykwc8s49vz5ajfutfmm4ft2jyw4uqjlf547d9s5f9mjc"
-            - --cacert=/etc/keelson/client/ca.crt
-            - --cert=/etc/keelson/client/tls.crt
-            - --key=/etc/keelson/client/tls.key
-            - --rate=50MiB
-            env:
-            - name: AWS_CA_BUNDLE
-              value: /etc/keelson/s3/ca.crt
-            - name: AWS_ENDPOINT_URL
-              value: https://s3.example.com:9000
-            - name: AWS_REGION
-              value: basement
-            - name: AWS_REQUEST_CHECKSUM_CALCULATION
-              value: when_required
-            - name: AWS_S3_ADDRESSING_STYLE
-              value: virtual
-            - name: AWS_TIMEOUT
-              value: 10m
-            envFrom:
-            - secretRef: {name: "keelson-s3"}
-            resources:
-              requests:
-                cpu: 50m
-                memory: 128Mi
-            volumeMounts:
-            - {name: tmp, mountPath: /tmp}
-            - {name: client-tls, mountPath: /etc/keelson/client, readOnly: true}
-            - {name: s3-ca, mountPath: /etc/keelson/s3, readOnly: true}
-          volumes:
-          - {name: tmp, emptyDir: {}}
-          - name: client-tls
-            secret: {secretName: "keelson-backup"}
-          - name: s3-ca
-            configMap:
-              name: "company-ca"
-              items: [{key: "bundle.pem", path: ca.crt}]

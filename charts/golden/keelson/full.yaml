@@ -172,6 +172,26 @@ spec:
   resources: {requests: {storage: 20Gi}}
 
 ---
+# Source: keelson/templates/backup.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: keelson-backup
+  namespace: ops
+  labels:
+    app.kubernetes.io/name: keelson-backup
+    app.kubernetes.io/instance: keelson
+    app.kubernetes.io/version: "0.1.7"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: keelson-0.1.7
+spec:
+  clusterIP: None
+  selector:
+    app.kubernetes.io/name: keelson-backup
+    app.kubernetes.io/instance: keelson
+  ports:
+  - {name: metrics, port: 2383}
+---
 # Source: keelson/templates/services.yaml
 # For clients.
 apiVersion: v1
@@ -216,6 +236,95 @@ spec:
   - {name: client, port: 2379, targetPort: client}
   - {name: peer, port: 2380, targetPort: peer}
   - {name: metrics, port: 2381, targetPort: metrics}
+---
+# Source: keelson/templates/backup.yaml
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: keelson-backup
+  namespace: ops
+  labels:
+    app.kubernetes.io/name: keelson-backup
+    app.kubernetes.io/instance: keelson
+    app.kubernetes.io/version: "0.1.7"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: keelson-0.1.7
+spec:
+  replicas: 1
+  # The volume can be attached to one node only.
+  strategy: {type: Recreate}
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: keelson-backup
+      app.kubernetes.io/instance: keelson
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/instance: keelson
+        app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/name: keelson-backup
+        app.kubernetes.io/version: 0.1.7
+        helm.sh/chart: keelson-0.1.7
+    spec:
+      automountServiceAccountToken: false
+      # A Service named keelson would set KEELSON_* variables, which the server reads as flags.
+      enableServiceLinks: false
+      priorityClassName: system-cluster-critical
+      imagePullSecrets:
+      - name: registry
+      nodeSelector:
+        disk: nvme
+      tolerations:
+      - key: dedicated
+        operator: Exists
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+      - name: backup
+        image: "registry.example.com/keelson:0.1.7"
+        imagePullPolicy: IfNotPresent
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities: {drop: [ALL]}
+        args:
+        - backup
+        - --follow
+        - --listen-metrics=0.0.0.0:2383
+        # In a fixed order, not through the Service: backups of the same member share their files.
+        - --endpoints=https://keelson-0.keelson-peers.ops.svc:2379,https://keelson-1.keelson-peers.ops.svc:2379,https://keelson-2.keelson-peers.ops.svc:2379
+        - "--to=/backups/main"
+        - --keep-for=7d
+        - --cacert=/etc/keelson/client/ca.crt
+        - --cert=/etc/keelson/client/tls.crt
+        - --key=/etc/keelson/client/tls.key
+        env:
+        - name: ETCDCTL_USER
+          valueFrom:
+            secretKeyRef:
+              key: user
+              name: keelson-root
+        resources:
+          requests:
+            cpu: 50m
+            memory: 128Mi
+        ports:
+        - {name: metrics, containerPort: 2383}
+        volumeMounts:
+        - {name: tmp, mountPath: /tmp}
+        - {name: backups, mountPath: /backups}
+        - {name: client-tls, mountPath: /etc/keelson/client, readOnly: true}
+      volumes:
+      - {name: tmp, emptyDir: {}}
+      - name: backups
+        persistentVolumeClaim: {claimName: "keelson-backup"}
+      - name: client-tls
+        secret: {secretName: "keelson-client"}
 ---
 # Source: keelson/templates/statefulset.yaml
 apiVersion: apps/v1
@@ -352,8 +461,8 @@ spec:
       resources: {requests: {storage: 50Gi}}
 ---
 # Source: keelson/templates/backup.yaml
-apiVersion: batch/v1
-kind: CronJob
+apiVersion: monitoring.googleapis.com/v1
+kind: PodMonitoring
 metadata:
   name: keelson-backup
   namespace: ops
@@ -364,77 +473,12 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: keelson-0.1.7
 spec:
-  schedule: "*/4 * * * *"
-  concurrencyPolicy: Forbid
-  jobTemplate:
-    spec:
-      backoffLimit: 2
-      activeDeadlineSeconds: 3600
-      template:
-        metadata:
-          labels:
-            app.kubernetes.io/instance: keelson
-            app.kubernetes.io/managed-by: Helm
-            app.kubernetes.io/name: keelson-backup
-            app.kubernetes.io/version: 0.1.7
-            helm.sh/chart: keelson-0.1.7
-        spec:
-          restartPolicy: Never
-          automountServiceAccountToken: false
-          # A Service named keelson would set KEELSON_* variables, which the server reads as flags.
-          enableServiceLinks: false
-          priorityClassName: system-cluster-critical
-          imagePullSecrets:
-          - name: registry
-          nodeSelector:
-            disk: nvme
-          tolerations:
-          - key: dedicated
-            operator: Exists
-          securityContext:
-            runAsNonRoot: true
-            runAsUser: 10001
-            runAsGroup: 10001
-            fsGroup: 10001
-            fsGroupChangePolicy: OnRootMismatch
-            seccompProfile: {type: RuntimeDefault}
-          containers:
-          - name: backup
-            image: "registry.example.com/keelson:0.1.7"
-            imagePullPolicy: IfNotPresent
-            securityContext:
-              allowPrivilegeEscalation: false
-              readOnlyRootFilesystem: true
-              capabilities: {drop: [ALL]}
-            args:
-            - backup
-            # In a fixed order, not through the Service: backups of the same member share their files.
-            - --endpoints=https://keelson-0.keelson-peers.ops.svc:2379,https://keelson-1.keelson-peers.ops.svc:2379,https://keelson-2.keelson-peers.ops.svc:2379
-            - "--to=/backups/main"
-            - --keep-for=7d
-            - --cacert=/etc/keelson/client/ca.crt
-            - --cert=/etc/keelson/client/tls.crt
-            - --key=/etc/keelson/client/tls.key
-            env:
-            - name: ETCDCTL_USER
-              valueFrom:
-                secretKeyRef:
-                  key: user
-                  name: keelson-root
-            resources:
-              requests:
-                cpu: 50m
-                memory: 128Mi
-            volumeMounts:
-            - {name: tmp, mountPath: /tmp}
-            - {name: backups, mountPath: /backups}
-            - {name: client-tls, mountPath: /etc/keelson/client, readOnly: true}
-          volumes:
-          - {name: tmp, emptyDir: {}}
-          - name: backups
-            persistentVolumeClaim: {claimName: "keelson-backup"}
-          - name: client-tls
-            secret: {secretName: "keelson-client"}
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: keelson-backup
+      app.kubernetes.io/instance: keelson
+  endpoints:
+  - {port: metrics, interval: 30s}
 ---
 # Source: keelson/templates/monitoring.yaml
 apiVersion: monitoring.googleapis.com/v1
@@ -596,6 +640,12 @@ spec:
       for: 15m
       labels: {severity: warning}
       annotations: {summary: "No member has been backed up for 26 hours. Check the backup job."}
+    - alert: KeelsonBackupBehind
+      # The metric is the follower's own, so its last value must outlast it.
+      expr: time() - max by (namespace, job) (max_over_time(keelson_backup_current_timestamp_seconds[26h])) > 300
+      for: 2m
+      labels: {severity: warning}
+      annotations: {summary: "The backups lack the writes of over five minutes. Check the log of `keelson backup --follow`."}
     - alert: KeelsonCertificateExpiresSoon
       expr: keelson_certificate_expiry_timestamp_seconds - time() < 14 * 86400
       for: 15m
@@ -641,6 +691,26 @@ spec:
       for: 5m
       labels: {severity: warning}
       annotations: {summary: "The standby {{ $labels.standby }} is down or over 30 s behind. The loss of the site would lose the writes that it lacks."}
+---
+# Source: keelson/templates/backup.yaml
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: keelson-backup
+  namespace: ops
+  labels:
+    app.kubernetes.io/name: keelson-backup
+    app.kubernetes.io/instance: keelson
+    app.kubernetes.io/version: "0.1.7"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: keelson-0.1.7
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: keelson-backup
+      app.kubernetes.io/instance: keelson
+  endpoints:
+  - {port: metrics, interval: 30s}
 ---
 # Source: keelson/templates/monitoring.yaml
 apiVersion: monitoring.coreos.com/v1

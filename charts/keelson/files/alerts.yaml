@@ -125,6 +125,12 @@ groups:
     for: 15m
     labels: {severity: warning}
     annotations: {summary: "No member has been backed up for 26 hours. Check the backup job."}
+  - alert: KeelsonBackupBehind
+    # The metric is the follower's own, so its last value must outlast it.
+    expr: time() - max by (namespace, job) (max_over_time(keelson_backup_current_timestamp_seconds[26h])) > 300
+    for: 2m
+    labels: {severity: warning}
+    annotations: {summary: "The backups lack the writes of over five minutes. Check the log of `keelson backup --follow`."}
   - alert: KeelsonCertificateExpiresSoon
     expr: keelson_certificate_expiry_timestamp_seconds - time() < 14 * 86400
     for: 15m

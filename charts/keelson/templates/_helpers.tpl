@@ -31,9 +31,13 @@ helm.sh/chart: {{ include "keelson.chart" . }}
 {{- end }}
 
 {{- /* Backup pods must not match the selector: the Services and the disruption budget would count them as members. */}}
-{{- define "keelson.backup-labels" -}}
+{{- define "keelson.backup-selector" -}}
 app.kubernetes.io/name: keelson-backup
 app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end }}
+
+{{- define "keelson.backup-labels" -}}
+{{ include "keelson.backup-selector" . }}
 {{ include "keelson.release-labels" . }}
 {{- end }}
 

@@ -45,7 +45,7 @@ scenario_trial() {
 
   say "a restore adds peer TLS"
   manual "Schedule backups" 1
-  wait_until holds job/first '.status.succeeded == 1'
+  wait_until is_followed
   manual Restore 1
   manual Restore 3
   manual Restore 4 's/replicas=1/&,tls.peerSecretName=keelson-peer,spread=ScheduleAnyway,storage.size=10Gi/'
@@ -172,16 +172,22 @@ scenario_restore() {
   # The backups' volume must be on another node than pod 0.
   k cordon "$(node_of 0)" >/dev/null
   manual "Schedule backups" 1
-  wait_until holds job/first '.status.succeeded == 1'
-  wait_until holds cronjob/keelson-backup .status.lastSuccessfulTime
+  wait_until is_followed
   rejected "cannot share a location" upgrade "backup.encryption.recipients[0]=$recipient"
   upgrade "backup.encryption.recipients[0]=$recipient,backup.volume.existingClaim=other" --dry-run=server
   rejected "cannot change its class" upgrade backup.volume.className=other
   k delete pod keelson-0 --timeout=180s >/dev/null
   write
-  k create job second --from=cronjob/keelson-backup >/dev/null
-  wait_until holds job/second '.status.succeeded == 1'
+  wait_until is_followed
   up
+
+  say "a schedule replaces the follower"
+  upgrade backup.schedule=@daily
+  wait_until holds pods '[.items[] | select(.metadata.labels["app.kubernetes.io/name"] == "keelson-backup")] == []'
+  write
+  k create job first --from=cronjob/keelson-backup >/dev/null
+  wait_until holds job/first '.status.succeeded == 1'
+  upgrade backup.schedule=
 
   say "restore"
   manual Restore 1
@@ -293,6 +299,13 @@ member_id() { etcdctl member list | awk -F', ' -v name="keelson-$1" '$3 == name 
 node_of() { k get pvc "data-keelson-$1" -o 'jsonpath={.spec.volumeName}' | cut -d- -f1; }
 
 # Checks
+
+# is_followed: the follower's location has the cluster's revision.
+is_followed() {
+  local address
+  address=$(k get pods --selector app.kubernetes.io/name=keelson-backup -o 'jsonpath={.items[0].status.podIP}')
+  [ "$(curl -fsm5 "http://$address:2383/metrics" | sed -n 's/^keelson_backup_revision //p')" = "$(etcdctl get none -w json | jq .header.revision)" ]
+}
 
 rejected() { # PATTERN COMMAND...
   local output

@@ -53,6 +53,10 @@ renders() {
 S3=backup.enabled=true,backup.s3.url=s3://b
 renders $S3,backup.s3.caSecretName=ca 'secret: secretName: "ca" items: [{key: "ca.crt", path: ca.crt}]' AWS_CA_BUNDLE
 renders $S3,backup.s3.insecureSkipVerify=true 'AWS_ALLOW_INVALID_CERTIFICATES value: "true"'
+renders backup.enabled=true 'kind: Deployment' '- backup - --follow'
+for values in backup.schedule=@hourly image.tag=0.1.6 'backup.args[0]=--clean'; do
+  renders "backup.enabled=true,$values" 'kind: CronJob' 'restartPolicy: Never' '- backup #'
+done
 renders backup.enabled=true 'sync-options: Prune=false,Delete=false'
 renders 'sets=2,topologySpreadConstraints[0].topologyKey=rack' 'keelson-replica-set: "1" topologyKey: rack' 'name: keelson topologyKey: rack'
 renders 'sets=2,affinity.podAntiAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].weight=7' '- weight: 7 - podAffinityTerm:'

@@ -71,10 +71,12 @@ async fn the_metrics_page_is_up_to_date() {
     let scrape = Scrape::new(&text);
     let alerts = include_str!("../../../../charts/keelson/files/alerts.yaml");
     let dashboard = include_str!("../../../../charts/keelson/files/dashboard.json");
+    let follower = include_str!("../../../tools/src/backup/follow/metrics.rs");
     let queries = [alerts, dashboard].concat();
     let words = queries.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     for name in words.filter(|word| word.starts_with("keelson_")) {
-        assert!(!scrape.select(name).is_empty(), "the chart uses {name}, which is not exported");
+        let is_exported = !scrape.select(name).is_empty() || follower.contains(&format!("\"{name}\""));
+        assert!(is_exported, "the chart uses {name}, which is not exported");
     }
     let columns = header(&["Metric", "Type", "Labels", "Description"]);
     let (mut own, mut etcd) = (columns.clone(), columns);
