@@ -174,6 +174,9 @@ define sets/large-transaction 'build cargo' 'A serializable transaction reads 10
   env TEST_TOPOLOGY=sets "${large_transaction[@]}"
 define sets/recordings 'build cargo' 'All recordings of keys, leases and watches on two replica sets, while ranges move' \
   cargo test --workspace --test differential replica_sets_respond_as_etcd_did_in_all_recordings -- --ignored
+define doctor/findings 'build cargo last-release etcd root faketime ip nft openssl python3 strace' \
+  'keelson doctor reports each fault on real members until it is repaired, and nothing in a healthy cluster' \
+  env -u SERVER scripts/tests/doctor/findings.sh
 define status-page/check "$loaded chromium playwright" 'top, du and the status page find planted offenders; charts, markup in keys and login'
 define try-install 'build cargo etcd root ip dpkg-deb' 'cargo install and a Debian package of its binary, outside the checkout'
 arguments binary deb
