@@ -11,7 +11,7 @@ import sys
 import time
 from pathlib import Path
 
-from members import OLD, Cluster, encode, run, until
+from clusters import OLD, Cluster, encode, run, until
 
 
 def healthy() -> None:

@@ -1,4 +1,4 @@
-//! `keelson doctor` against real members. The rules have table tests, and `scripts/tests/doctor/findings.py`
+//! `keelson doctor` against real members. The rules have table tests, and `scripts/tests/doctor/findings.sh`
 //! causes each finding.
 
 use std::io::Read as _;

@@ -1,7 +1,7 @@
 //! Keeps the process's recent warnings and errors in memory, for `keelson doctor`.
 //!
 //! INVARIANT: no key, value or credential is kept. Messages do not quote them, but fields can. So of a field
-//! that is not a number or a boolean, only the name is kept, unless it is in [`PLAIN_FIELDS`].
+//! that is not a number or a boolean, only the name is kept, unless it is in `PLAIN_FIELDS`.
 
 use std::collections::VecDeque;
 use std::fmt;
