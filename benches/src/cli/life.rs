@@ -19,6 +19,9 @@ pub(crate) struct LifeArgs {
     /// Add standbys, and lose the voters' site. Without this flag, every third seed does.
     #[arg(long)]
     pub(crate) standby: bool,
+    /// Run `keelson backup --follow` beside all steps. Without this flag, every second seed does.
+    #[arg(long)]
+    pub(crate) follower: bool,
     /// The keelson binary under test.
     #[arg(long, default_value = "keelson")]
     pub(crate) server: PathBuf,

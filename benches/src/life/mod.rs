@@ -15,6 +15,8 @@
 //!   offline backup.
 //! * In some lives, or in all with `--standby`, a standby for each set. Later all voters are lost, and
 //!   `keelson recover` promotes it.
+//! * In every second life, or in all with `--follower`, a `keelson backup --follow`. It is killed, paused or
+//!   replaced between steps.
 //! * Faults of one member, during and between steps: a kill; a pause until the log is purged; silent peer
 //!   links; a flipped bit; a truncated or deleted file; a nearly full disk.
 //!
@@ -26,6 +28,7 @@
 //! * No member exits unless it was stopped or removed, or is new and reaches no peer or has no room for its
 //!   identity. The lease does not expire, but a restore or a recovery ends its session.
 //! * A standby catches up after every step and fault.
+//! * A follower's location reaches the cluster after every step, and restores what the clients saw.
 //! * Users keep their rights, and old members that return after a recovery change nothing, nor do their
 //!   backups. They exit with 0, unless the cluster was forced and the survivor never knew one of them.
 //!
@@ -33,7 +36,7 @@
 //!
 //! Reading order: [`plan`] (what a seed draws), [`disk`], [`network`], [`cluster`] (the
 //! members), [`workload`] (the clients), [`checks`], [`kept`], [`run`] (the main loop), and its parts
-//! [`faults`], [`tools`], [`auth`], [`beginnings`], [`steps`], [`restore`], [`loss`], [`force`],
+//! [`faults`], [`tools`], [`auth`], [`beginnings`], [`steps`], [`restore`], [`follower`], [`loss`], [`force`],
 //! [`recover`], [`attempt`], [`renames`] and [`standby`].
 
 mod attempt;
@@ -43,6 +46,7 @@ mod checks;
 mod cluster;
 mod disk;
 mod faults;
+mod follower;
 mod force;
 mod kept;
 mod loss;

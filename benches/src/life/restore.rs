@@ -61,13 +61,18 @@ impl Life {
         Ok(output)
     }
 
-    /// Restores the newest backup as a cluster of `members`.
+    /// Restores the follower's location, or else the newest backup, as a cluster of `members`.
     pub(super) async fn restore(&mut self, members: usize) -> Result {
         let default = self.default_bump();
         let bump = pick(&mut self.random, &[Some(0), default, default]);
         self.report("step", format!("Restore: bump {bump:?}"));
         checks::whole_history(&mut self.cluster, &self.workload).await?;
-        let source = self.last_backup(bump);
+        let source = match self.end_follower().await? {
+            Some(location) => {
+                self.source("restore", &location, self.workload.recorder.newest_revision(), bump)
+            }
+            None => self.last_backup(bump),
+        };
         self.replace_cluster(members, source).await
     }
 
@@ -237,6 +242,7 @@ impl Life {
 
     /// Discards all members, runs `command` for each new one, and then starts them. Returns the last output.
     async fn start_new_cluster(&mut self, members: usize, mut command: Vec<String>) -> Result<String> {
+        self.kill_follower();
         self.cluster.numbers().into_iter().try_for_each(|number| self.cluster.discard(number))?;
         (self.backup, self.histories) = (None, self.histories + 1);
         self.register_founders(members)?;

@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use super::checks::{self, MEMBER_BOUND};
 use super::cluster::{Cluster, Kind, Software};
 use super::faults::Faults;
+use super::follower::Follower;
 use super::network::Network;
 use super::plan::{Plan, Planned, Security, Topology};
 use super::restore::Backup;
@@ -41,6 +42,7 @@ pub(super) struct Life {
     pub(super) faults: Faults,
     /// The newest backup of the current history.
     pub(super) backup: Option<Backup>,
+    pub(super) follower: Option<Follower>,
     /// Restores and imports so far. Each begins a new backup location.
     pub(super) histories: u32,
     /// The `NAME:PASSWORD` of the operator's commands, once authentication is enabled.
@@ -74,6 +76,8 @@ pub(crate) async fn run(options: LifeArgs) -> Result {
     };
     let mut life = Life {
         faults: Faults::new(slot_random(options.seed, 1)),
+        follower: (options.follower || options.seed.is_multiple_of(2))
+            .then(|| Follower::new(slot_random(options.seed, 3))),
         options,
         topology: plan.topology,
         random,
@@ -88,6 +92,7 @@ pub(crate) async fn run(options: LifeArgs) -> Result {
     let result = life.live(&plan).await;
     if result.is_err() {
         life.stop_clients();
+        life.follower = None;
         let old = life.cluster.abandoned.values_mut().map(|old| &mut old.member);
         let mut members = Vec::from_iter(
             life.cluster.members.values_mut().chain(life.cluster.standbys.values_mut()).chain(old),
@@ -153,6 +158,7 @@ impl Life {
         );
         self.begin(plan).await?;
         self.settle().await?;
+        self.check_follower().await?;
         for Planned { step, during, after } in plan.steps.iter().copied() {
             self.faults.plan(during);
             self.step(step).await?;
@@ -163,6 +169,7 @@ impl Life {
                 self.settle().await?;
             }
             self.check_auth().await?;
+            self.check_follower().await?;
         }
         checks::whole_history(&mut self.cluster, &self.workload).await?;
         self.revoke_lease().await?;

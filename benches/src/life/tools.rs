@@ -49,12 +49,23 @@ impl Life {
         arguments: &[&str],
         members: &[u16],
     ) -> Result<Process> {
+        self.start_logging(program, arguments, members, "commands.log")
+    }
+
+    /// As [`Life::start_command`], with its output in the file `log`.
+    pub(super) fn start_logging(
+        &self,
+        program: &Path,
+        arguments: &[&str],
+        members: &[u16],
+        log: &str,
+    ) -> Result<Process> {
         let endpoints = Vec::from_iter(self.cluster.endpoints(members).iter().map(ToString::to_string));
         let mut line = Vec::from_iter(arguments.iter().map(|argument| (*argument).to_owned()));
         line.push(format!("--endpoints={}", endpoints.join(",")));
         line.extend(self.user.map(|user| format!("--user={user}")));
         let start = if program == self.options.etcdctl { Process::start_etcdctl } else { Process::start };
-        start(program, &line, &self.cluster.directory.join("commands.log"))
+        start(program, &line, &self.cluster.directory.join(log))
             .map_err(|error| setup_failed(program.display(), error))
     }
 
