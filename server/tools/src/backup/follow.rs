@@ -31,8 +31,9 @@
 //!   another.
 //! * **Release 0.1.6** knows no increments. Before the first one, the follower stores its sign of life as the
 //!   entry `follower.backup`, in a format that 0.1.6 rejects, and under a name that sorts after every backup's.
-//!   To 0.1.6, that is an unreadable entry that may have the newest data. So it restores only a revision or a
-//!   time that a backup itself has, adds no backup that could prune, and removes no file that it does not know.
+//!   To 0.1.6, that is an unreadable entry that may have the newest data, and may list any file. So it restores
+//!   only a revision or a time that a backup itself has, and removes no file. Its `--keep` still drops the entries
+//!   of old backups, as this release's would.
 
 mod copier;
 mod metrics;
