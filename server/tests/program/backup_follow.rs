@@ -207,6 +207,25 @@ async fn increments_are_restored_into_a_cluster_and_their_corruption_is_named() 
 }
 
 #[tokio::test]
+async fn a_follower_that_has_fallen_too_far_behind_takes_a_backup_and_the_gap_shows() {
+    let mut hosts = Hosts::new("--log-segment-bytes=1048576").found(1);
+    let (follower, log) = follow(&hosts, &[0], "");
+    until_listed(&hosts, "the follower", |it| it["follower"]["current"] == true).await;
+    until_stored(&hosts, hosts.put(0, "k", "copied").await).await;
+    follower.signal("STOP");
+    // This ends what the member retains for the follower.
+    hosts.restart(0, 1);
+    hosts.purge_log(&[0]).await;
+    follower.signal("CONT");
+    log.find("no longer has the log");
+    until_listed(&hosts, "the gap", |it| it["gaps"][0]["first_revision"] == 3).await;
+    let summary = until_stored(&hosts, hosts.put(0, "k", "copied again").await).await;
+    assert_eq!(summary["backups"].as_array().unwrap().len(), 2);
+    check(&hosts, "restore --from bk --data-dir before --at 2", Ok("up to revision 2"));
+    check(&hosts, "restore --from bk --data-dir within --at 3", Err("no backup covers that revision"));
+}
+
+#[tokio::test]
 async fn a_cluster_that_was_rolled_back_or_emptied_is_not_followed() {
     let mut hosts = Hosts::new("").found(1);
     hosts.put(0, "k", "old").await;

@@ -49,7 +49,7 @@ use super::BackupError;
 use super::catalogue::Catalogue;
 use super::entry::Backup;
 use super::keys::Recipients;
-use crate::client::ClientOptions;
+use crate::client::{ClientError, ClientOptions};
 use copier::Copier;
 use metrics::Metrics;
 
@@ -81,13 +81,16 @@ pub(crate) struct FollowOptions<'a> {
 #[derive(Debug)]
 pub(crate) struct NotSaved {
     pub(crate) reason: String,
-    /// Whether the cluster was unavailable, and the location is unaffected.
+    /// Whether the cluster was unavailable or busy, and the location is unaffected.
     pub(crate) is_transient: bool,
 }
 
 impl From<BackupError> for NotSaved {
     fn from(error: BackupError) -> NotSaved {
-        NotSaved { reason: error.to_string(), is_transient: false }
+        // A member serves another backup, or the checkpoints of the replica sets did not fit together.
+        let is_transient = matches!(&error, BackupError::Store(ClientError::Refused(status))
+            if matches!(status.code(), tonic::Code::FailedPrecondition | tonic::Code::Aborted));
+        NotSaved { reason: error.to_string(), is_transient }
     }
 }
 
@@ -102,27 +105,28 @@ pub(crate) fn follow(mut options: FollowOptions<'_>, save: &mut Save<'_>) -> Str
         Err(error) => return format!("cannot serve metrics: {error}"),
     };
     let mut schedule = Schedule::new(options.backup_interval);
-    let mut last_reason = String::new();
+    let (mut last_warning, mut has_waited) = (String::new(), false);
     loop {
-        let reason = match Catalogue::open(options.location) {
-            Ok(catalogue) => run(catalogue, &options, &metrics, &mut schedule, save),
+        let (reason, is_fatal) = match Catalogue::open(options.location) {
+            Ok(catalogue) => (run(catalogue, &options, &metrics, &mut schedule, save), !schedule.has_saved),
             Err(error) if error.is_locked() => {
-                if std::mem::replace(&mut last_reason, "locked".to_owned()) != "locked" {
+                if !std::mem::replace(&mut has_waited, true) {
                     (options.warn)(&format!("{error}; waiting to take over"));
                 }
                 std::thread::sleep(INTERVAL);
                 continue;
             }
-            Err(error) => error.to_string(),
+            // A location that was found locked is the right one, and has an outage.
+            Err(error) => (error.to_string(), !schedule.has_saved && !has_waited),
         };
-        if !schedule.has_saved {
+        if is_fatal {
             return reason;
         }
         metrics.errors.with_label_values(&["backup"]).inc();
-        if reason != last_reason {
+        if reason != last_warning {
             (options.warn)(&format!("{reason}; retrying"));
         }
-        last_reason = reason;
+        last_warning = reason;
         std::thread::sleep(INTERVAL);
     }
 }
