@@ -59,8 +59,11 @@ cpu_before=$(members_cpu_ms) start_ms=$(now_ms)
 "$LOAD" put --endpoint "$(client_url 2)" --connections 4 --calls 16 --rate "$RATE" --seconds $((DURATION + 60)) --keys 10000 --value-size 256 \
   >load.log 2>&1 &
 pids+=($!)
-# Each line: a revision, and a time at which it had been acknowledged.
-while sleep 0.2; do if seen=$(revision 2>/dev/null); then echo "$seen $(now_ms)"; fi; done >acknowledged &
+# Each line: a revision, and a time before which no later one was acknowledged.
+while sleep 0.2; do
+  asked_ms=$(now_ms)
+  if seen=$(revision 2>/dev/null); then echo "$seen $asked_ms"; fi
+done >acknowledged &
 pids+=($!)
 
 until_ms() { while (($(now_ms) < start_ms + $1)); do sleep 0.05; done; }
@@ -93,6 +96,7 @@ say "the follower took $(cpu_ms "$follower") ms of CPU time, and at most $memory
 
 killed_ms=$(now_ms)
 kill -KILL "$follower" "${members[@]}"
+wait "$follower" 2>/dev/null || true
 members=()
 "$SERVER" backup --to "$location" --list
 [ "$(summary '.gaps | length')" = 0 ] || finding "the location has a gap"
@@ -107,10 +111,9 @@ restore() {
 begun_ms=$(now_ms)
 restore
 say "the restore took $(($(now_ms) - begun_ms)) ms"
-lost_ms=$(awk -v reached="$reached" -v killed="$killed_ms" '$1 > reached {lost = killed - $2; exit} END {print lost + 0}' acknowledged)
-say "restored revision $reached; the oldest lost write was seen $lost_ms ms before the kill"
-# A write is seen up to one poll after its acknowledgement.
-((lost_ms <= 4700)) || finding "a write is lost that was acknowledged $lost_ms ms before the kill"
+lost_ms=$(awk -v reached="$reached" -v killed="$killed_ms" '$1 <= reached {time = $2} END {printf "%.0f\n", killed - time}' acknowledged)
+say "restored revision $reached, with every write up to $lost_ms ms before the kill"
+((lost_ms <= 5000)) || finding "the writes of up to $lost_ms ms are lost"
 while read -r sampled wanted; do
   restore --at "$sampled"
   MEMBER_LOG=restored.log start_member $((PORT + 60)) "$SERVER" --data-dir restored
