@@ -246,7 +246,7 @@ def secure_sets() -> None:
         cluster.stop(4)
         cluster.expect("quorum-at-risk", [4], "replica set 1")
         cluster.keelson("doctor", "--safe-to-stop=m7")
-        cluster.refuses_to_stop(5, "replica set 1 would have 1 working voters")
+        cluster.refuses_to_stop(5, "replica set 1 would keep 1 of 3 voters")
         cluster.found()
 
         with cluster.suspended(2, 3):

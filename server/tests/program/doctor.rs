@@ -14,7 +14,8 @@ use crate::common::kv::{put, try_put};
 use crate::common::program::{keelson, port, succeeds};
 use crate::common::{soon, within};
 use crate::peer_tls::peer_files;
-use server_base::protocol::pb::etcdserverpb::PutRequest;
+use server_base::protocol::pb::etcdserverpb::alarm_request::AlarmAction;
+use server_base::protocol::pb::etcdserverpb::{AlarmRequest, AlarmType, PutRequest};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -72,9 +73,23 @@ async fn it_follows_a_cluster_from_health_to_the_loss_of_its_quorum() {
     let denied =
         until(&hosts, 0, "doctor --user=alice:alice", 1, &["only metrics", "permission denied"]).await;
     assert!(!denied.contains("m2"), "{denied}");
+    let all = Vec::from_iter((0..3).map(|n| hosts.client_url(n))).join(",");
+    let alarm =
+        AlarmRequest { action: AlarmAction::Activate.into(), alarm: AlarmType::Corrupt.into(), member_id: 1 };
+    let connection = hosts.connect(0).await;
+    let token = authenticate(&connection, "root", "root").await.expect("a token");
+    soon(connection.maintenance().alarm(with_token(&*token, alarm))).await.expect("raised");
+    within(DEADLINE, async || {
+        let (code, text) = run(&mut hosts.keelson(&format!("doctor --endpoints={all}")));
+        let has_all =
+            ["quorum-at-risk", "member-down", "alarm-corrupt"].iter().all(|name| text.contains(name));
+        if code == 2 && has_all && text.matches("not-examined").count() == 1 { Ok(()) } else { Err(text) }
+    })
+    .await;
     hosts.kill(1);
     until(&hosts, 0, "doctor", 2, &["CRITICAL quorum-lost"]).await;
-    until(&hosts, 0, "doctor --safe-to-stop=m0", 3, &["names are unknown"]).await;
+    until(&hosts, 0, "doctor --safe-to-stop=m0 --json", 3, &[r#""error":"the members' names are unknown"#])
+        .await;
 }
 
 #[test]
@@ -104,6 +119,7 @@ async fn a_peer_certificate_of_another_ca_is_reported_before_a_restart() {
     assert!(hosts.logs(2, "no longer trusts its own certificate").contains("unknown authority"));
     until(&hosts, 0, "doctor", 2, &["certificate-rejected (m2)", "m0, m1 will reject", "unknown authority"])
         .await;
+    until(&hosts, 0, "doctor --safe-to-stop=m2", 2, &["will reject the peer certificate of m2"]).await;
     renew(&hosts, 2, &ours);
     until(&hosts, 0, "doctor", 0, &[]).await;
 }

@@ -150,9 +150,21 @@ pub struct Space {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Gap {
+    pub kind: GapKind,
     /// The member that it concerns, if that is known.
     pub member: Option<u64>,
     pub reason: String,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum GapKind {
+    /// An endpoint failed, or none reached a member.
+    #[default]
+    Endpoint,
+    /// No endpoint gave more than its metrics.
+    Login,
+    Space,
 }
 
 impl Cluster {
@@ -293,15 +305,18 @@ impl Cluster {
         ages.min_by(|a, b| a.1.total_cmp(&b.1))
     }
 
-    /// Each certificate file: its member, what it is, and the seconds until it expires.
+    /// Each certificate file: its member, its flag, and the seconds until it expires.
     #[must_use]
     pub fn expiries(&self) -> Vec<(&Member, String, f64)> {
         let mut expiries = Vec::new();
         for (member, report) in self.reports() {
             for sample in report.metrics.series("keelson_certificate_expiry_timestamp_seconds") {
-                let kind = sample.label("certificate");
-                let kind = if kind == "ca" { "CA" } else { &kind };
-                let what = format!("the {} port's {kind} certificate", sample.label("port"));
+                let file = match &*sample.label("certificate") {
+                    "ca" => "trusted-ca-file",
+                    "dialing" => "client-cert-file",
+                    _ => "cert-file",
+                };
+                let what = format!("--{}{file}", if sample.label("port") == "peer" { "peer-" } else { "" });
                 expiries.push((member, what, -self.seconds_since(report, sample.value)));
             }
         }
@@ -360,7 +375,11 @@ impl Gap {
     /// The space usage is needed, but could not be measured.
     #[must_use]
     pub fn of_space(cause: &str) -> Gap {
-        Gap { member: None, reason: format!("what takes the space could not be measured: {cause}") }
+        Gap {
+            kind: GapKind::Space,
+            member: None,
+            reason: format!("what takes the space could not be measured: {cause}"),
+        }
     }
 }
 

@@ -20,7 +20,7 @@ mod stop;
 mod tests;
 pub mod thresholds;
 
-pub use facts::{Cluster, Contact, Details, Gap, Member, Readiness, Report, Role, Space};
+pub use facts::{Cluster, Contact, Details, Gap, GapKind, Member, Readiness, Report, Role, Space};
 pub use metrics::Metrics;
 pub use rules::{Finding, Severity, findings, needs_space};
 pub use stop::obstacles_to_stopping;

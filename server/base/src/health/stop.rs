@@ -2,10 +2,12 @@
 
 use super::rules::members::{Condition, is_link_broken};
 use super::rules::plain;
+use super::rules::upkeep::peer_certificates;
 use super::{Cluster, Member, Readiness, Role};
 
 /// The reasons not to stop `target`. There are none if every replica set keeps a quorum of voters that have
-/// caught up and reach each other, and those include all other voters of the target's own set.
+/// caught up and reach each other, and those include all other voters of the target's own set. No peer
+/// certificate may be rejected either, since the restart needs new handshakes.
 #[must_use]
 pub fn obstacles_to_stopping(cluster: &Cluster, target: &Member) -> Vec<String> {
     let unplaced = cluster.members.iter().filter(|member| member.set.is_none());
@@ -18,12 +20,14 @@ pub fn obstacles_to_stopping(cluster: &Cluster, target: &Member) -> Vec<String> 
         let (left, majority) = (others.len() - problems.len(), voters.len() / 2 + 1);
         if left < majority {
             let label = cluster.set_label(set);
-            obstacles.push(format!("{label} would have {left} working voters, and needs {majority}"));
+            obstacles
+                .push(format!("{label} would keep {left} of {} voters, and needs {majority}", voters.len()));
         }
         if left < majority || (target.role == Role::Voter && target.set == Some(set)) {
             obstacles.extend(problems);
         }
     }
+    obstacles.extend(peer_certificates(cluster).into_iter().map(|finding| finding.evidence));
     obstacles
 }
 

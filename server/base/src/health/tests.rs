@@ -41,6 +41,7 @@ fn healthy(count: u32, size: u32) -> Cluster {
         name: format!("m{n}"),
         set: Some(n / size),
         client_urls: vec![format!("http://m{n}:2379")],
+        peer_urls: vec![format!("http://m{n}:2380")],
         release: Some("0.1.7".to_owned()),
         cluster_versions: Some((10, 10)),
         contact: Contact::Responded,
@@ -160,6 +161,7 @@ const THREE: &[(Change, &str)] = &[
     (|c| c.report(0).unreachable = vec![1, 2], "member-cut-off(m0)"),
     (|c| c.kill(2).report(0).unreachable = vec![2], "!quorum-at-risk(m2) member-down(m2)"),
     (|c| c.add(Role::Learner).kill(3).members[3].client_urls.clear(), "member-never-started(m3)"),
+    (|c| c.kill(2).members[2] = Member { id: 2, set: Some(0), contact: Contact::Down(String::new()), ..Member::default() }, "!quorum-at-risk(2) member-down(2)"),
     (|c| _ = c.add(Role::Learner), "learner-not-promoted(m3)"),
     (|c| _ = c.add(Role::Learner).set(3, "process_start_time_seconds", NOW - 60), ""),
     (|c| _ = c.add(Role::Standby).set(3, "etcd_debugging_mvcc_current_revision", 1), ""),
@@ -218,7 +220,7 @@ const THREE: &[(Change, &str)] = &[
     (|c| c.backed_up(27).report(0).details = None, ""),
     (|c| c.of(1).move_idle_ms = 300_001, "move-stuck()"),
     (|c| c.of(1).move_idle_ms = 300_000, ""),
-    (|c| c.gaps.push(Gap { member: Some(1), reason: "\x1b[2J".into() }), "not-examined(m1)"),
+    (|c| c.gaps.push(Gap { member: Some(1), reason: "\x1b[2J".into(), ..Gap::default() }), "not-examined(m1)"),
 ];
 
 #[test]
@@ -253,9 +255,15 @@ fn each_replica_set_has_its_own_quorum_and_quota() {
 
 #[test]
 fn a_member_may_stop_only_if_the_others_can_do_without_it() {
-    let table: [(u32, u32, Change, &str); 13] = [
+    let table: [(u32, u32, Change, &str); 14] = [
         (3, 3, |_| {}, ""),
-        (1, 1, |_| {}, "would have 0 working voters, and needs 1"),
+        (
+            3,
+            3,
+            |c| c.of(0).peer_certificates.get_or_insert_default().own_rejection = Some("revoked".into()),
+            "revoked",
+        ),
+        (1, 1, |_| {}, "would keep 0 of 1 voters, and needs 1"),
         (3, 3, |c| _ = c.kill(0), ""),
         (3, 3, |c| _ = c.kill(1), "m1 is down"),
         (5, 5, |c| _ = c.kill(1), "m1 is down"),
@@ -265,7 +273,7 @@ fn a_member_may_stop_only_if_the_others_can_do_without_it() {
         (3, 3, |c| _ = c.lose(1, Contact::Responded), "m1 did not report"),
         (3, 3, |c| _ = c.add(Role::Standby).kill(3), ""),
         (9, 3, |c| _ = c.kill(4), ""),
-        (9, 3, |c| _ = c.kill(4).kill(5), "replica set 1 would have 1"),
+        (9, 3, |c| _ = c.kill(4).kill(5), "replica set 1 would keep 1"),
         (9, 3, |c| c.kill(4).members[4].set = None, "the replica set of m4 is unknown"),
     ];
     for (row, (count, size, change, want)) in table.into_iter().enumerate() {

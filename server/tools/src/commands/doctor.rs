@@ -14,6 +14,7 @@ use super::flags::{StoreFlags, parse};
 use super::{Failure, bytes, output};
 use crate::doctor::{bundle, examine};
 use crate::health::{Cluster, Contact, Finding, Severity, findings, obstacles_to_stopping};
+use crate::util::redact;
 use crate::util::units::duration;
 
 /// The exit code if the cluster's state is unknown.
@@ -40,27 +41,29 @@ struct Flags {
 
 pub(super) fn run(words: &[OsString]) -> ExitCode {
     let unwritten = |error| Failure::failed(&format!("cannot write to stdout: {error}"));
-    match diagnose(words).and_then(|(text, code)| output::print(&text).map(|()| code).map_err(unwritten)) {
+    match parse(words)
+        .map_err(Failure::from)
+        .map(|flags| outcome(&flags))
+        .and_then(|(text, code)| output::print(&text).map(|()| code).map_err(unwritten))
+    {
         Ok(code) => ExitCode::from(code),
         Err(help @ Failure { code: 0, .. }) => super::end(Err(help)),
         Err(failure) => super::end(Err(Failure { code: UNKNOWN, ..failure })),
     }
 }
 
-/// The output, and the exit code.
-fn diagnose(words: &[OsString]) -> Result<(String, u8), Failure> {
-    let flags: Flags = parse(words)?;
-    let cluster = match super::block_on(examine(&flags.store.store(), flags.bundle.is_some()))? {
-        Ok(cluster) => cluster,
-        Err(reasons) => {
-            let error = format!("no member responded: {}", reasons.replace(char::is_control, "?"));
-            let json = json!({ "status": "unknown", "error": error, "findings": [] });
-            return Ok((
-                if flags.json { format!("{json}\n") } else { format!("UNKNOWN: {error}\n") },
-                UNKNOWN,
-            ));
-        }
-    };
+/// The output, and the exit code. A monitor reads an error from stdout too.
+fn outcome(flags: &Flags) -> (String, u8) {
+    diagnose(flags).unwrap_or_else(|Failure { text, .. }| {
+        let error = redact::credentials(text.trim_start_matches("keelson: ")).replace(char::is_control, "?");
+        let json = json!({ "status": "unknown", "error": error, "findings": [] });
+        (if flags.json { format!("{json}\n") } else { format!("UNKNOWN: {error}\n") }, UNKNOWN)
+    })
+}
+
+fn diagnose(flags: &Flags) -> Result<(String, u8), Failure> {
+    let cluster = super::block_on(examine(&flags.store.store(), flags.bundle.is_some()))?
+        .map_err(|reasons| Failure::failed(&format!("no member responded: {reasons}")))?;
     if let Some(name) = &flags.safe_to_stop {
         return safe_to_stop(&cluster, name, flags.json);
     }
@@ -82,10 +85,7 @@ fn safe_to_stop(cluster: &Cluster, name: &str, is_json: bool) -> Result<(String,
         [target] => target,
         [] if cluster.id == 0 => {
             let cause = cluster.gaps.first().map_or("", |gap| &gap.reason);
-            return Err(Failure::failed(&format!(
-                "the members' names are unknown: {}",
-                cause.escape_debug()
-            )));
+            return Err(Failure::failed(&format!("the members' names are unknown: {}", cause)));
         }
         [] => {
             let names = Vec::from_iter(cluster.members.iter().map(|member| member.label())).join(", ");
@@ -192,6 +192,7 @@ fn summary(cluster: &Cluster) -> [String; 4] {
     };
     let backup = match cluster.last_backup() {
         Some((member, age)) => format!("{} ago, of {}", duration(age), member.label()),
+        None if responding < cluster.members.len() => "none on the members that respond".to_owned(),
         None => "none reported".to_owned(),
     };
     [

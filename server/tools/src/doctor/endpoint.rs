@@ -3,7 +3,7 @@
 //! 1. `Activity/Diagnose`.
 //! 2. For a member of 0.1.6: its lists of members, versions, sets and alarms, `Activity/Top`, `/readyz` and
 //!    `/metrics`.
-//! 3. `/metrics` alone. That needs no login, which without a quorum no password gets.
+//! 3. `/metrics` and `/health` alone. Those need no login, which without a quorum no password gets.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::join;
 use raft::activity::{self, ROWS_MAX};
 use raft::request::{Alarm, AlarmKind};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
 use crate::client::{Client, ClientError, ClientOptions, PageError, page};
@@ -39,7 +39,7 @@ pub(super) struct Answer {
     /// Set if gRPC works.
     pub(super) client: Option<Client>,
     /// Why it does not.
-    reason: String,
+    pub(super) reason: String,
     is_hung: bool,
 }
 
@@ -56,6 +56,7 @@ impl Answer {
 }
 
 pub(super) async fn ask(question: &Question<'_>, endpoint: &str) -> Answer {
+    let started = Instant::now();
     let called = timeout(question.limit, call(question, endpoint));
     let (called, scraped) = join(called, page(question.options, endpoint, "/metrics", question.limit)).await;
     let (client, mut view, reason) = match (called, &scraped) {
@@ -73,6 +74,17 @@ pub(super) async fn ask(question: &Question<'_>, endpoint: &str) -> Answer {
     let is_hung = matches!(scraped, Err(PageError::Hung(_)));
     if let Ok((_, text)) = scraped {
         add_metrics(&mut view, Metrics(text));
+    }
+    let left = question.limit.saturating_sub(started.elapsed());
+    if let Some(view) = view.as_mut().filter(|_| client.is_none() && !left.is_zero())
+        && let Ok((_, text)) = page(question.options, endpoint, "/health?serializable=true", left).await
+    {
+        let alarms =
+            [("ALARM NOSPACE", AlarmKind::NoSpace), ("ALARM CORRUPT", AlarmKind::Corrupt)].into_iter();
+        view.alarms = alarms
+            .filter(|(name, _)| text.contains(name))
+            .map(|(_, kind)| Alarm { member: 0, kind })
+            .collect();
     }
     // Every rule needs the metrics.
     for member in view.iter_mut().flat_map(|view| &mut view.members) {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 
 use crate::client::{Client, ClientError, ClientOptions};
-use crate::health::{Cluster, Contact, Gap, Member, Space, needs_space};
+use crate::health::{Cluster, Contact, Gap, GapKind, Member, Space, needs_space};
 use crate::protocol::pb::keelsonpb::SpaceUsageRequest;
 use crate::util::redact;
 use endpoint::{Answer, Question, ask};
@@ -60,7 +60,9 @@ pub(crate) async fn examine(options: &ClientOptions, for_bundle: bool) -> Result
             member.contact = contact;
         }
     }
-    cluster.gaps = gaps(&cluster, &answers[..given]);
+    let given = &answers[..given];
+    cluster.gaps =
+        if cluster.id == 0 { gaps_without_login(&mut cluster, given) } else { gaps(&cluster, given) };
     match space {
         Some(Ok(space)) => cluster.space = Some(space),
         Some(Err(cause)) => cluster.gaps.push(Gap::of_space(&cause)),
@@ -77,32 +79,59 @@ fn merge(answers: &[Answer], id: u64) -> Option<Cluster> {
 
 /// What remains unknown, other than the state of a member that is down.
 fn gaps(cluster: &Cluster, given: &[Answer]) -> Vec<Gap> {
-    let mut gaps = Vec::new();
-    for answer in given {
+    let mut gaps = foreign(cluster, given);
+    for answer in given.iter().filter(|answer| answer.view.is_none()) {
         let member = cluster.members.iter().find(|member| is_at(member, answer));
-        let is_foreign = |view: &Cluster| match view.id {
-            0 => view.reports().any(|(member, _)| cluster.member(member.id).is_none()),
-            id => id != cluster.id,
-        };
-        let reason = match &answer.view {
-            Some(view) if is_foreign(view) => {
-                format!("{} belongs to another cluster", redact::address(&answer.endpoint))
-            }
-            Some(_) if cluster.id == 0 => format!("only metrics could be read from {}", answer.problem()),
-            Some(_) => continue,
-            None if member.is_some_and(|member| member.contact != Contact::Responded) => continue,
-            None => answer.problem(),
-        };
-        gaps.push(Gap { member: member.map(|member| member.id), reason });
+        if member.is_none_or(|member| member.contact == Contact::Responded) {
+            let member = member.map(|member| member.id);
+            gaps.push(Gap { kind: GapKind::Endpoint, member, reason: answer.problem() });
+        }
     }
     let is_unexamined = |member: &&Member| {
         member.report.is_none() && matches!(member.contact, Contact::Responded | Contact::NotAsked)
     };
     gaps.extend(cluster.members.iter().filter(is_unexamined).map(|member| Gap {
+        kind: GapKind::Endpoint,
         member: Some(member.id),
         reason: format!("no endpoint gave a report of the member {}", member.label()),
     }));
     gaps
+}
+
+/// Metrics name no member's endpoint. If as many endpoints failed as members are missing, they are taken for
+/// those members' endpoints.
+fn gaps_without_login(cluster: &mut Cluster, given: &[Answer]) -> Vec<Gap> {
+    let (read, failed): (Vec<_>, Vec<_>) = given.iter().partition(|answer| answer.view.is_some());
+    let (mut gaps, all) = (foreign(cluster, given), cluster.members.len());
+    let missing = Vec::from_iter(cluster.members.iter_mut().filter(|member| member.report.is_none()));
+    let mut reasons = Vec::from_iter(read.iter().map(|answer| answer.reason.as_str()));
+    reasons.dedup();
+    let mut reason = format!(
+        "only metrics could be read, of {} of {all} members: {}",
+        all - missing.len(),
+        reasons.join("; ")
+    );
+    let problems = Vec::from_iter(failed.iter().map(|answer| answer.problem())).join("; ");
+    if missing.len() == failed.len() {
+        missing.into_iter().for_each(|member| member.contact = Contact::Down(problems.clone()));
+    } else if !failed.is_empty() {
+        reason += &format!("; nothing from {problems}");
+    }
+    gaps.push(Gap { kind: GapKind::Login, member: None, reason });
+    gaps
+}
+
+/// The endpoints that belong to another cluster.
+fn foreign(cluster: &Cluster, given: &[Answer]) -> Vec<Gap> {
+    let is_foreign = |view: &Cluster| match view.id {
+        0 => view.reports().any(|(member, _)| cluster.member(member.id).is_none()),
+        id => id != cluster.id,
+    };
+    let gap = |answer: &Answer| Gap {
+        reason: format!("{} belongs to another cluster", redact::address(&answer.endpoint)),
+        ..Gap::default()
+    };
+    given.iter().filter(|answer| answer.view.as_ref().is_some_and(is_foreign)).map(gap).collect()
 }
 
 async fn space(client: &Client) -> Result<Space, String> {

@@ -22,7 +22,10 @@ pub(in crate::health) enum Condition {
 impl Condition {
     pub(in crate::health) fn of(member: &Member) -> Option<Condition> {
         let report = match &member.contact {
-            Contact::Down(_) | Contact::Hung(_) if member.client_urls.is_empty() => {
+            // A member that is known only from metrics has no URLs at all.
+            Contact::Down(_) | Contact::Hung(_)
+                if member.client_urls.is_empty() && !member.peer_urls.is_empty() =>
+            {
                 return Some(Condition::NeverStarted);
             }
             Contact::Down(reason) => return Some(Condition::Down(reason.clone())),
@@ -97,10 +100,9 @@ pub(super) fn quorums(cluster: &Cluster) -> Vec<Finding> {
                 format!("one more failure loses the quorum of {label}: {working} of {all} voters work");
             let (advice, page) = match missing[..] {
                 [] => ("Add a voter.", "cluster.md#add-a-member"),
-                _ => (
-                    "Do not stop another member until these are back or replaced.",
-                    "cluster.md#replace-a-member",
-                ),
+                _ => {
+                    ("Do not stop another member until all voters work again.", "cluster.md#replace-a-member")
+                }
             };
             Finding::new(Critical, "quorum-at-risk", &missing, &evidence).advise(advice, page)
         })

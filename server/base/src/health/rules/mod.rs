@@ -4,12 +4,12 @@
 mod load;
 pub(super) mod members;
 mod storage;
-mod upkeep;
+pub(super) mod upkeep;
 
 use serde::Serialize;
 use sorted::DynSort as _;
 
-use super::{Cluster, Member};
+use super::{Cluster, GapKind, Member};
 pub use storage::needs_space;
 
 /// In the order in which findings of one severity are listed: causes before their effects.
@@ -91,10 +91,15 @@ impl Finding {
 fn gaps(cluster: &Cluster) -> Vec<Finding> {
     let finding = |gap: &super::Gap| {
         let member = Vec::from_iter(gap.member.and_then(|id| cluster.member(id)));
-        Finding::new(Severity::Warning, "not-examined", &member, &gap.reason).advise(
-            "Check --endpoints, and the credentials: they must be those of a user with the role root.",
-            "troubleshooting.md#access",
-        )
+        let advice = match gap.kind {
+            GapKind::Endpoint => "Check --endpoints, and that this host reaches them.",
+            GapKind::Login => {
+                "Log in as a user with the role root. Without a quorum, that takes a client certificate."
+            }
+            GapKind::Space => "Run `keelson du`.",
+        };
+        Finding::new(Severity::Warning, "not-examined", &member, &gap.reason)
+            .advise(advice, "troubleshooting.md#access")
     };
     cluster.gaps.iter().map(finding).collect()
 }

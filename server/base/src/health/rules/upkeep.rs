@@ -17,8 +17,14 @@ pub(super) fn certificate_expiry(cluster: &Cluster) -> Vec<Finding> {
         (left < EXPIRY_WARNING.as_secs_f64()).then(|| {
             let severity = if left < EXPIRY_CRITICAL.as_secs_f64() { Critical } else { Warning };
             let evidence = match left > 0.0 {
-                true => format!("{what} of {} expires in {}", member.label(), duration(left)),
-                false => format!("{what} of {} expired {} ago", member.label(), duration(-left)),
+                true => {
+                    format!("a certificate in the {what} of {} expires in {}", member.label(), duration(left))
+                }
+                false => format!(
+                    "a certificate in the {what} of {} expired {} ago",
+                    member.label(),
+                    duration(-left)
+                ),
             };
             Finding::new(severity, "certificate-expires", &[member], &evidence)
                 .advise("Replace the file; the member reloads it.", ROTATE)
@@ -28,7 +34,7 @@ pub(super) fn certificate_expiry(cluster: &Cluster) -> Vec<Finding> {
 }
 
 /// Open connections hide a certificate that the peers reject, so each is verified with their CAs.
-pub(super) fn peer_certificates(cluster: &Cluster) -> Vec<Finding> {
+pub(in crate::health) fn peer_certificates(cluster: &Cluster) -> Vec<Finding> {
     let finding = |(member, details): (&Member, &Details)| {
         let own = details.peer_certificates.as_ref().filter(|_| cluster.members.len() > 1)?;
         let rejections =
