@@ -180,6 +180,8 @@ async fn increments_are_restored_into_a_cluster_and_their_corruption_is_named() 
     })
     .await;
     assert!(metric(metrics, "keelson_backup_current_timestamp_seconds").await > 0.0);
+    check(&hosts, "backup --to bk", Err("another backup is running, or a follower"));
+    check(&hosts, "backup --to m0 --follow", Err("m0 is a data directory"));
     drop(follower);
     check(&hosts, "backup --to bk --list --max-age 1ms", Err("follower: stopped"));
     check(
@@ -197,6 +199,7 @@ async fn increments_are_restored_into_a_cluster_and_their_corruption_is_named() 
     for args in ["check bk", "backup --to bk --check", "restore --from bk --data-dir new"] {
         check(&hosts, args, Err(name));
     }
+    check(&hosts, "restore --from bk --data-dir new", Err("without this file, --at 2 restores"));
     std::fs::remove_file(second).unwrap();
     for args in ["check bk", "backup --to bk --list --max-age 1h", "restore --from bk --data-dir new"] {
         check(&hosts, args, Err("an increment of its log is missing; --at 2 restores"));
@@ -253,6 +256,8 @@ async fn a_cluster_that_was_rolled_back_or_emptied_is_not_followed() {
     }
     hosts.put(0, "k", "diverged").await;
     log.find("would be stale, since restores use revision 5");
+    let is_failing = |it: &Value| it["follower"]["alive"] == true && it["follower"]["current"] == false;
+    until_listed(&hosts, "the follower's failure", is_failing).await;
     drop(follower);
 
     hosts.lose(0);

@@ -30,7 +30,7 @@ use super::names::{
     ENDING, FOLLOWER, PART, content_id, is_data_directory, is_entry, is_ours, is_own, is_removable,
     parse_receipt,
 };
-use super::storage::{Decrypt, Storage, Upload, corrupt};
+use super::storage::{Decrypt, IN_USE, Storage, Upload, corrupt};
 use super::{BackupError, Result};
 pub(crate) use histories::Standing;
 pub(super) use increment::{Increment, add_frame};
@@ -64,8 +64,16 @@ impl Catalogue {
     /// [`Catalogue::open`] does.
     pub(super) fn open_directory(path: &Path, is_writable: bool) -> Result<Catalogue> {
         let disk = if is_writable { DirDisk::open_or_create(path) } else { DirDisk::open_unlocked(path) };
-        let unusable = |error| BackupError::Folder(format!("cannot use the backup location: {error}"));
-        let disk = Arc::new(disk.map_err(unusable)?);
+        let unusable =
+            |error: String| BackupError::Folder(format!("cannot use the backup location: {error}"));
+        let disk = Arc::new(match disk {
+            Err(error) if error.to_string().contains(IN_USE) => {
+                // This tells if it is a member's directory.
+                Catalogue::open_directory(path, false)?;
+                return Err(unusable(format!("{error}: another backup is running, or a follower")));
+            }
+            disk => disk.map_err(|error| unusable(error.to_string()))?,
+        });
         let mut catalogue = Catalogue::read(Box::new(Arc::clone(&disk)), path.display().to_string())?;
         if is_writable {
             catalogue.permission_warnings =

@@ -124,7 +124,9 @@ pub(crate) fn follow(mut options: FollowOptions<'_>, save: &mut Save<'_>) -> Str
         }
         metrics.errors.with_label_values(&["backup"]).inc();
         if reason != last_warning {
-            (options.warn)(&format!("{reason}; retrying"));
+            (options.warn)(&format!(
+                "{reason}. Retrying; stop this follower before you run another backup there"
+            ));
         }
         last_warning = reason;
         std::thread::sleep(INTERVAL);

@@ -137,7 +137,7 @@ impl Catalogue {
             At::Newest => self.newest().map(|newest| (newest, newest.revision))?,
             At::Revision(revision) => (self.backup_with(revision)?, revision),
             At::Time(time_ms) => match self.find_time(time_ms, scratch)? {
-                (backup, _, revision) if compacts && !backup.increments().is_empty() => (backup, revision),
+                (backup, _, revision) if compacts && backup.has_increments() => (backup, revision),
                 found => return Ok(found),
             },
         };
@@ -192,16 +192,19 @@ impl Catalogue {
                 }
                 Some(_) => String::new(),
             };
+            let followed =
+                backup.tail.as_ref().map(|_| format!(", followed until {}", timestamp(backup.end_ms())));
+            let followed = followed.unwrap_or_default();
             format!(
-                "\n  created {}: revisions {} to {}{remark}",
+                "\n  created {}: revisions {} to {}{followed}{remark}",
                 backup.time(),
                 backup.oldest,
                 backup.revision
             )
         });
         BackupError::NotThere(format!(
-            "no backup covers that {what}; each covers the range from its last compaction to its \
-             creation:{}",
+            "no backup covers that {what}; each covers the range from its last compaction to its creation, or as far as it \
+             was followed. For the newest data, omit --at:{}",
             each.collect::<String>()
         ))
     }

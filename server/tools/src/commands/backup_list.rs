@@ -59,6 +59,12 @@ impl Summary<'_> {
             None => "none".to_owned(),
             Some(FollowerState { is_current: true, .. }) => "alive".to_owned(),
             Some(FollowerState { is_alive: true, .. }) => "alive, but not up to date; see its log".to_owned(),
+            Some(FollowerState { seen_ms, is_locked: true, .. }) => {
+                format!(
+                    "silent, although the location is locked; last seen {}; see its log",
+                    self.ago(seen_ms)
+                )
+            }
             Some(FollowerState { seen_ms, .. }) => format!("stopped; last seen {}", self.ago(seen_ms)),
         };
         format!("{text}size:     {}\nfollower: {follower}\n\n{}", bytes(self.bytes), lines(catalogue))
@@ -139,9 +145,10 @@ pub(super) fn line(backup: &Backup) -> String {
         None => "",
     };
     let quorum = if backup.lacked_quorum() && backup.offline.is_none() { "no quorum, " } else { "" };
+    let increments = if backup.has_increments() { " and increments" } else { "" };
     let encrypted = if backup.is_encrypted() { "encrypted, " } else { "" };
     format!(
-        "{}  revisions {oldest} to {revision}, {sets}{kind}{quorum}{encrypted}{}",
+        "{}  revisions {oldest} to {revision}, {sets}{kind}{quorum}{encrypted}{}{increments}",
         backup.time(),
         bytes(backup.bytes())
     )

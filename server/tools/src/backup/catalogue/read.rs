@@ -32,6 +32,8 @@ struct Findings<'a> {
     matches: BTreeMap<(&'a str, u32), bool>,
     /// Stored names of the files that pass the store's own checksums.
     intact: BTreeSet<&'a str>,
+    /// Names of the increments that were read.
+    increments: BTreeSet<String>,
     /// The last backup whose values are all readable.
     restorable: Option<&'a Backup>,
     /// The reason for each corrupt file, by stored name.
@@ -63,7 +65,7 @@ impl Catalogue {
     pub fn check_all(&self, progress: &mut dyn FnMut(u64, u64)) -> Result<Vec<(String, String)>> {
         let all = self.backups.iter().flat_map(|backup| &backup.files);
         let sizes: VecMap<_, _> = all.map(|file| ((&file.stored, file.crc), file.bytes)).collect();
-        let (mut done, total) = (0, sizes.into_values().fold(0, u64::saturating_add));
+        let (mut done, total) = (0, sizes.into_values().fold(self.increments_bytes()?, u64::saturating_add));
         let mut count = |bytes| {
             done += bytes;
             progress(done, total);
@@ -76,7 +78,10 @@ impl Catalogue {
             let checked = self.check_next(backup, &mut findings, &mut count);
             self.record(checked, &mut findings)?;
             for increment in backup.increments() {
-                self.record(self.read_increment(increment).map(drop), &mut findings)?;
+                if findings.increments.insert(increment.name()) {
+                    let read = self.read_increment(increment).map(|(content, _)| count(content.len() as u64));
+                    self.record(read, &mut findings)?;
+                }
             }
             self.record(self.check_unbroken(backup), &mut findings)?;
             let is_readable = self.identities.is_some() || !backup.is_encrypted();
@@ -146,7 +151,7 @@ impl Catalogue {
 
     /// Verifies the increments of `backup`, and in a directory also that they replay.
     fn check_tail(&self, backup: &Backup) -> Result<()> {
-        if self.storage.is_local() && !backup.increments().is_empty() {
+        if self.storage.is_local() && backup.has_increments() {
             self.fetch_archive(backup, Path::new("")).map(drop)
         } else {
             self.read_tail(backup, backup.revision).map(drop)
@@ -216,7 +221,7 @@ impl Catalogue {
             None => checkpoints.open(),
         };
         let archive = opened.map_err(|error| self.unusable(backup, error))?;
-        if !backup.increments().is_empty() && archive.revision() < revision {
+        if backup.has_increments() && archive.revision() < revision {
             let reason = format!("its increments end with revision {}, not {revision}", archive.revision());
             return Err(self.damaged(&backup.entry_name(), &reason));
         }

@@ -25,7 +25,9 @@ pub(crate) struct Gap<'a> {
 pub(crate) struct FollowerState {
     /// The time of its last sign of life, in Unix milliseconds.
     pub(crate) seen_ms: u64,
-    /// Whether that sign is recent, and the location is locked.
+    /// Whether it, or another process, has the location's lock.
+    pub(crate) is_locked: bool,
+    /// Whether the location is locked, and that sign is recent.
     pub(crate) is_alive: bool,
     /// Whether it is alive, and then had all of the cluster's log.
     pub(crate) is_current: bool,
@@ -50,12 +52,20 @@ impl Catalogue {
 
     /// The size of all backups and increments, with each shared file counted once.
     pub(crate) fn stored_bytes(&self) -> Result<u64> {
-        let files = self.copies().into_values().map(|(file, _)| file.bytes).fold(0, u64::saturating_add);
+        let files = self.copies().into_values().map(|(file, _)| file.bytes);
+        Ok(files.fold(self.increments_bytes()?, u64::saturating_add))
+    }
+
+    pub(super) fn increments_bytes(&self) -> Result<u64> {
         if self.increments.is_empty() {
-            return Ok(files);
+            return Ok(0);
         }
-        let increments = self.storage.bytes_of(&is_increment);
-        Ok(files.saturating_add(increments.map_err(|error| self.unlisted(&error))?))
+        self.storage.bytes_of(&is_increment).map_err(|error| self.unlisted(&error))
+    }
+
+    /// The last sign of life, when the catalogue was read.
+    pub(in super::super) fn sign_of_life(&self) -> Option<&Backup> {
+        self.follower.as_ref()
     }
 
     /// The state of the follower at `now_ms`; `None` if the location has had none. The catalogue must be read-only.
@@ -63,11 +73,11 @@ impl Catalogue {
         let Some(sign) = &self.follower else { return Ok(None) };
         let saved = self.backups.last().filter(|it| it.log.is_some()).map(|it| it.made_ms);
         let seen_ms = self.increments.iter().map(|it| it.made_ms).chain(saved).fold(sign.made_ms, u64::max);
-        let is_alive = now_ms.abs_diff(seen_ms) <= SILENCE_MS_MAX
-            && self.storage.is_locked(&self.path).map_err(|error| self.unlisted(&error))?;
+        let is_locked = self.storage.is_locked(&self.path).map_err(|error| self.unlisted(&error))?;
+        let is_alive = is_locked && now_ms.abs_diff(seen_ms) <= SILENCE_MS_MAX;
         // Its last sign of life is the end of the newest data, and not the report of a failure.
         let is_current = is_alive && self.newest().is_ok_and(|newest| newest.end_ms() >= seen_ms);
-        Ok(Some(FollowerState { seen_ms, is_alive, is_current }))
+        Ok(Some(FollowerState { seen_ms, is_locked, is_alive, is_current }))
     }
 
     fn unlisted(&self, error: &std::io::Error) -> BackupError {

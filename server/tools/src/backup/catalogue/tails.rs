@@ -56,8 +56,13 @@ impl Backup {
         Some((*chain, self.tail.as_ref().map_or(*position, |tail| tail.end)))
     }
 
+    /// Whether increments extend the backup.
+    pub(crate) fn has_increments(&self) -> bool {
+        !self.increments().is_empty()
+    }
+
     /// The increments of its tail, oldest first.
-    pub(in super::super) fn increments(&self) -> &[Increment] {
+    pub(super) fn increments(&self) -> &[Increment] {
         self.tail.as_ref().map_or(&[], |tail| &tail.increments)
     }
 
@@ -162,11 +167,19 @@ impl Catalogue {
     pub(super) fn read_tail(&self, backup: &Backup, revision: i64) -> Result<Vec<Bytes>> {
         let (mut pages, mut reached) = (Vec::new(), backup.tail.as_ref().map_or(0, |tail| tail.own.0));
         for increment in backup.increments() {
-            if std::mem::replace(&mut reached, increment.revision) > revision {
+            let before = std::mem::replace(&mut reached, increment.revision);
+            if before > revision {
                 break;
             }
             let name = increment.name();
-            for page in self.read_increment(increment)?.1 {
+            let read = self.read_increment(increment).map_err(|error| match error {
+                BackupError::Damaged { file, reason } => BackupError::Damaged {
+                    file,
+                    reason: format!("{reason}; without this file, --at {before} restores what precedes it"),
+                },
+                error => error,
+            });
+            for page in read?.1 {
                 let plain =
                     self.decrypted_page(increment, page).map_err(|error| self.unread(&name, &error))?;
                 pages.push(plain.ok_or_else(|| self.no_identity(backup))?);

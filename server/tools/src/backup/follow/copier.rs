@@ -104,6 +104,8 @@ pub(super) struct Copier<'a> {
     cursor: Option<Cursor>,
     /// Where the log ended when it was last copied in full.
     current: Option<Increment>,
+    /// Whether the location had a sign of life before. Until it has one, release 0.1.6 can use it.
+    was_followed: bool,
     /// When this copier last stored an object; `None` until it has stored the sign of life.
     signed: Option<Instant>,
     reported: Option<Instant>,
@@ -124,7 +126,8 @@ impl<'a> Copier<'a> {
             reader: Reader::new(options.cluster, hash(&options.location.to_string_lossy()) as u64),
             writer: catalogue.log_writer(),
             cursor: catalogue.newest().ok().cloned().and_then(Cursor::at_end_of),
-            current: None,
+            current: catalogue.sign_of_life().and_then(|sign| sign.followed.as_deref().copied()),
+            was_followed: catalogue.sign_of_life().is_some(),
             signed: None,
             reported: None,
             failures: (0, String::new()),
@@ -188,12 +191,14 @@ impl<'a> Copier<'a> {
         if reason != self.failures.1 {
             (self.options.warn)(&format!("cannot copy the log{from}: {reason}"));
         }
-        self.failures = (self.failures.0 + 1, reason);
+        // The member that has the last report may be gone.
+        (self.failures, self.reported) = ((self.failures.0 + 1, reason), None);
         let (failures, endpoints) = (self.failures.0, self.options.cluster.endpoints.len());
         if failures <= endpoints {
             return FAILOVER_PAUSE;
         }
-        if self.signed.is_some() && (failures == endpoints + 1 || is_due(self.signed)) {
+        if (self.was_followed || self.signed.is_some()) && (failures == endpoints + 1 || is_due(self.signed))
+        {
             // It says that the follower is alive, but not current. If it fails too, the last one grows old.
             _ = self.sign(clock::wall_time_ms());
         }

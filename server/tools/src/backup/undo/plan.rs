@@ -102,7 +102,8 @@ impl Plan {
                 && !(reverts && options.deletes_new && now.first(range).await?.is_some())
             {
                 return Err(BackupError::NotThere(format!(
-                    "there was no {label} at revision {revision}: check the selection, or choose another --at"
+                    "there was no {label} at revision {revision}: check the selection, choose another --at, or undo its deletion with \
+                     --before-delete"
                 )));
             }
         }
