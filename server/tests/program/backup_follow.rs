@@ -210,7 +210,7 @@ async fn increments_are_restored_into_a_cluster_and_their_corruption_is_named() 
 }
 
 #[tokio::test]
-async fn a_follower_that_has_fallen_too_far_behind_takes_a_backup_and_the_gap_shows() {
+async fn a_follower_takes_a_backup_when_it_has_fallen_too_far_behind_or_files_vanish() {
     let mut hosts = Hosts::new("--log-segment-bytes=1048576").found(1);
     let (follower, log) = follow(&hosts, &[0], "");
     until_listed(&hosts, "the follower", |it| it["follower"]["current"] == true).await;
@@ -226,6 +226,16 @@ async fn a_follower_that_has_fallen_too_far_behind_takes_a_backup_and_the_gap_sh
     assert_eq!(summary["backups"].as_array().unwrap().len(), 2);
     check(&hosts, "restore --from bk --data-dir before --at 2", Ok("up to revision 2"));
     check(&hosts, "restore --from bk --data-dir within --at 3", Err("no backup covers that revision"));
+
+    // The location loses all its files, and then one increment.
+    paths(hosts.root().join("bk")).into_iter().for_each(|path| std::fs::remove_file(path).unwrap());
+    log.find("has vanished from bk");
+    until_listed(&hosts, "a new backup", |it| it["follower"]["current"] == true).await;
+    let revision = hosts.put(0, "k", "in a lost increment").await;
+    until_stored(&hosts, revision).await;
+    increments(&hosts).into_iter().for_each(|path| std::fs::remove_file(path).unwrap());
+    log.find("an increment has vanished");
+    until_stored(&hosts, revision).await;
 }
 
 #[tokio::test]

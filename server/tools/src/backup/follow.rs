@@ -24,6 +24,8 @@
 //!   takes only consecutive entries. The log is copied, not watched, so a compaction does not touch it, and the
 //!   members retain it for the follower, within limits. If none has it any more, the follower takes a new backup.
 //!   The revisions between the two are then a gap that anybody can compute from the location.
+//! * **Nothing lost unnoticed.** Between backups, the follower checks that the files on which it builds are still
+//!   there. If not, it opens the location again, and takes a backup. It does not read them: `keelson check` does.
 //! * **One history.** The log is copied only up to a position that a quorum has confirmed, from a cluster whose
 //!   ID, store IDs and forks are those of the location's newest backup, and from a member that has the very entry
 //!   at which the location ends. Anything else needs a new backup first, which is admitted or rejected as any
@@ -176,6 +178,13 @@ fn run(
                         None => return "the thread that takes backups has ended".to_owned(),
                     }
                 }
+            }
+            if !is_saving
+                && !schedule.is_owed
+                && let Err(error) = copier.check_location()
+            {
+                schedule.is_owed = true;
+                return error.to_string();
             }
             if !is_saving && schedule.begin(copier.need()) {
                 copier.begin_backup();

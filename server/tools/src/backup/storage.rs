@@ -64,6 +64,9 @@ pub(super) trait Storage: Send + Sync + std::fmt::Debug {
     /// Lists the names of all files.
     fn list(&self) -> io::Result<Vec<String>>;
 
+    /// Lists the names like [`Storage::list`], but never from a cache. The location is at `path`.
+    fn list_again(&self, path: &str) -> io::Result<Vec<String>>;
+
     /// The total length of the files whose names pass the filter `wanted`.
     fn bytes_of(&self, wanted: &dyn Fn(&str) -> bool) -> io::Result<u64>;
 
@@ -111,6 +114,11 @@ impl Storage for Arc<DirDisk> {
 
     fn list(&self) -> io::Result<Vec<String>> {
         DirDisk::list(self)
+    }
+
+    /// Lists the directory that is at `path` now, which may have replaced this one.
+    fn list_again(&self, path: &str) -> io::Result<Vec<String>> {
+        DirDisk::open_unlocked(path.as_ref()).map_or_else(|_| DirDisk::list(self), |disk| disk.list())
     }
 
     fn bytes_of(&self, wanted: &dyn Fn(&str) -> bool) -> io::Result<u64> {

@@ -125,8 +125,7 @@ impl Backup {
 impl Catalogue {
     /// Gives the backups their tails, from the increments among the location's `names`.
     pub(super) fn attach(&mut self, names: &[String]) {
-        self.increments = names.iter().filter_map(|name| Increment::parse(name)).collect();
-        self.increments.dyn_sort_by_key(|it| it.after);
+        self.increments = increments_in(names);
         self.backups = std::mem::take(&mut self.backups).into_iter().map(Backup::without_tail).collect();
         let idle = self.follower.as_ref().and_then(|it| it.followed.as_deref());
         let chain = |backup: &Backup| backup.log.as_ref().map(|log| log.chain);
@@ -296,6 +295,32 @@ impl LogWriter {
         }
     }
 
+    /// Whether a listing is cheap.
+    pub(in super::super) fn is_local(&self) -> bool {
+        self.storage.is_local()
+    }
+
+    /// Checks that the location still has its lock, the files of `backup`, and the increments from there to the
+    /// home entry `index`. It reads none of them.
+    pub(in super::super) fn check_present(&self, backup: &Backup, index: u64) -> Result<()> {
+        let names = self.storage.list_again(&self.path).map_err(|error| self.failed("", &error))?;
+        let (present, entry) =
+            (HashSet::<&str>::from_iter(names.iter().map(String::as_str)), backup.entry_name());
+        let mut needed = backup.files.iter().map(|file| &*file.stored).chain([&*entry, FOLLOWER]);
+        let mut extended = backup.clone().without_tail();
+        extended.extend(&increments_in(&names), None, None);
+        let missing = match needed.find(|name| !present.contains(name)) {
+            Some(name) => name,
+            None if self.is_local() && !present.contains("LOCK") => "LOCK",
+            None if extended.log_end().is_some_and(|(_, end)| end.index < index) => "an increment",
+            None => return Ok(()),
+        };
+        Err(BackupError::NotThere(format!(
+            "{missing} has vanished from {}, so a new backup is needed",
+            self.path
+        )))
+    }
+
     /// Replaces the follower's sign of life; see [`Backup::sign_of_life`].
     pub(in super::super) fn store_sign(&self, sign: &Backup) -> Result<()> {
         self.storage.store(FOLLOWER, sign).map_err(|error| self.failed(FOLLOWER, &error))
@@ -304,6 +329,13 @@ impl LogWriter {
     pub(in super::super) fn failed(&self, name: &str, error: &io::Error) -> BackupError {
         BackupError::Folder(format!("{}/{name}: {error}", self.path))
     }
+}
+
+/// The increments among `names`, by the raft index that they follow.
+fn increments_in(names: &[String]) -> Vec<Increment> {
+    let mut increments = Vec::from_iter(names.iter().filter_map(|name| Increment::parse(name)));
+    increments.dyn_sort_by_key(|it| it.after);
+    increments
 }
 
 fn read_all(file: &dyn engine::disk::File) -> io::Result<Bytes> {

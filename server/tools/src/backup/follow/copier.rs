@@ -109,6 +109,7 @@ pub(super) struct Copier<'a> {
     /// When this copier last stored an object; `None` until it has stored the sign of life.
     signed: Option<Instant>,
     reported: Option<Instant>,
+    checked: Option<Instant>,
     /// The number of steps that have failed in a row, and the last reason that was told.
     failures: (usize, String),
     /// Whether one of those found that the log does not continue, or could not write to the location.
@@ -130,6 +131,7 @@ impl<'a> Copier<'a> {
             was_followed: catalogue.sign_of_life().is_some(),
             signed: None,
             reported: None,
+            checked: None,
             failures: (0, String::new()),
             is_lost: false,
             cannot_write: false,
@@ -170,6 +172,15 @@ impl<'a> Copier<'a> {
                 Some(Instant::now())
             }
         }
+    }
+
+    /// Checks that nobody has removed what the next increment builds on: each time in a directory, and once a
+    /// minute in S3. No backup must be in progress, since that removes files too.
+    pub(super) fn check_location(&mut self) -> Result<(), BackupError> {
+        let is_due = self.signed.is_some() && (self.writer.is_local() || is_due(self.checked));
+        let Some(cursor) = self.cursor.as_ref().filter(|_| is_due) else { return Ok(()) };
+        self.checked = Some(Instant::now());
+        self.writer.check_present(&cursor.base, cursor.stored.index)
     }
 
     /// Brings the location up to date. Returns the pause before the next step.

@@ -16,7 +16,7 @@ use crate::protocol::pb::etcdserverpb::ResponseHeader;
 use crate::protocol::pb::keelsonpb as pb;
 
 /// The time limit of a request. It doubles with each failure in a row, in case the cluster is only slow.
-const TIMEOUT_MIN: Duration = Duration::from_secs(2);
+const TIMEOUT_MIN: Duration = Duration::from_millis(1500);
 const TIMEOUT_MAX: Duration = Duration::from_secs(32);
 /// The pause before an endpoint that has failed is asked to retain the log again.
 const HOLD_PAUSE: Duration = Duration::from_secs(10);

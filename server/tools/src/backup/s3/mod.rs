@@ -141,6 +141,10 @@ impl Storage for Bucket {
         })
     }
 
+    fn list_again(&self, _: &str) -> io::Result<Vec<String>> {
+        Ok(self.client.list("")?.into_keys().collect())
+    }
+
     fn bytes_of(&self, wanted: &dyn Fn(&str) -> bool) -> io::Result<u64> {
         Ok(self
             .client
