@@ -56,7 +56,7 @@ if [ -n "$FOLLOWS" ]; then
   await "$follower" is_followed || abort "the follower has ended: $(cat follower.log)"
 fi
 cpu_before=$(members_cpu_ms) start_ms=$(now_ms)
-"$LOAD" put --endpoint "$(client_url 2)" --connections 4 --calls 16 --rate "$RATE" --seconds $((DURATION + 60)) --keys 10000 --value-size 256 \
+"$LOAD" put --endpoint "$(client_url 2)" --connections 4 --calls 128 --rate "$RATE" --seconds $((DURATION + 60)) --keys 10000 --value-size 256 \
   >load.log 2>&1 &
 pids+=($!)
 # Each line: a revision, and a time before which no later one was acknowledged.

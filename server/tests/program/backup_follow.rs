@@ -44,7 +44,7 @@ fn summary(hosts: &Hosts) -> Value {
 async fn until_listed(hosts: &Hosts, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
     let listed = async || {
         // Each attempt is a process.
-        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        tokio::time::sleep(std::time::Duration::from_millis(400)).await;
         Some(summary(hosts)).filter(&wanted)
     };
     eventually(what, listed).await

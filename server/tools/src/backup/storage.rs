@@ -118,7 +118,7 @@ impl Storage for Arc<DirDisk> {
 
     /// Lists the directory that is at `path` now, which may have replaced this one.
     fn list_again(&self, path: &str) -> io::Result<Vec<String>> {
-        DirDisk::open_unlocked(path.as_ref()).map_or_else(|_| DirDisk::list(self), |disk| disk.list())
+        DirDisk::open_unlocked(path.as_ref()).map_err(io::Error::other)?.list()
     }
 
     fn bytes_of(&self, wanted: &dyn Fn(&str) -> bool) -> io::Result<u64> {

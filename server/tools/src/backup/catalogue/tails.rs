@@ -8,6 +8,7 @@
 
 use std::collections::HashSet;
 use std::io::{self, IoSlice};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -311,7 +312,8 @@ impl LogWriter {
         extended.extend(&increments_in(&names), None, None);
         let missing = match needed.find(|name| !present.contains(name)) {
             Some(name) => name,
-            None if self.is_local() && !present.contains("LOCK") => "LOCK",
+            // A directory does not list it. In S3, each change checks the lock.
+            None if self.is_local() && !Path::new(&self.path).join("LOCK").exists() => "LOCK",
             None if extended.log_end().is_some_and(|(_, end)| end.index < index) => "an increment",
             None => return Ok(()),
         };
