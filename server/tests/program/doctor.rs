@@ -161,7 +161,7 @@ async fn a_bundle_has_no_value_credential_or_key_name() {
     soon(try_put(&connection, "/planted-denied", "planted-value")).await.expect_err("no login");
 
     let (path, root) = (hosts.root().join("report.tar.gz"), "--user=root:planted-login");
-    within(DEADLINE, async || {
+    let (bytes, text) = within(DEADLINE, async || {
         for _ in 0..20 {
             let request = PutRequest { key: "/planted-limit/key".into(), ..Default::default() };
             _ = soon(connection.kv().put(with_token(&*token, request))).await;
@@ -177,26 +177,31 @@ async fn a_bundle_has_no_value_credential_or_key_name() {
             "REJECTED/S",
             "/planted-split",
         ];
-        if shown.iter().all(|key| text.contains(key)) { Ok(()) } else { Err(text) }
+        if !shown.iter().all(|key| text.contains(key)) {
+            return Err(text);
+        }
+        let (bytes, mut text) = (std::fs::read(&path).expect("the bundle"), String::new());
+        flate2::read::GzDecoder::new(&bytes[..]).read_to_string(&mut text).expect("an archive of text files");
+        // The metrics of ranges come from a measurement in the background.
+        let parts = [
+            "keelson-doctor/findings.json",
+            "requests-rejected",
+            "history-not-compacted",
+            "the prefix (hidden",
+            "range split at (hidden)",
+            "keelson_range_bytes{",
+            "grpc_server_handled_total{",
+            "\"raft-boundaries\"",
+            "\"4MiB\"",
+            "took too long",
+        ];
+        match parts.iter().find(|part| !text.contains(**part)) {
+            Some(part) => Err(format!("the bundle lacks {part}")),
+            None => Ok((bytes, text)),
+        }
     })
     .await;
 
-    let (bytes, mut text) = (std::fs::read(&path).expect("the bundle"), String::new());
-    flate2::read::GzDecoder::new(&bytes[..]).read_to_string(&mut text).expect("an archive of text files");
-    for part in [
-        "keelson-doctor/findings.json",
-        "requests-rejected",
-        "history-not-compacted",
-        "the prefix (hidden",
-        "range split at (hidden)",
-        "keelson_range_bytes{",
-        "grpc_server_handled_total{",
-        "\"raft-boundaries\"",
-        "\"4MiB\"",
-        "took too long",
-    ] {
-        assert!(text.contains(part), "the bundle lacks {part}");
-    }
     for secret in [PLANTED, &token, "PRIVATE KEY", pair.key.lines().nth(1).expect("PEM")] {
         assert_eq!(text.lines().find(|line| line.contains(secret)), None, "{secret}");
     }
