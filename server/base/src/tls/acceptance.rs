@@ -20,7 +20,7 @@ pub struct PeerCertificates {
     serving: String,
     dialing: String,
     /// Empty if the member has no CA file, or a very large one.
-    trusted: String,
+    pub(crate) trusted: String,
     /// Why the member's own CAs, revocations or allowed names reject its certificate, after they accepted an
     /// earlier one. A configuration in which they never did is not a mistake.
     pub own_rejection: Option<String>,

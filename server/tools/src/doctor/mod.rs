@@ -23,7 +23,7 @@ use endpoint::{Answer, Question, ask};
 
 /// It allows for a login, and for the 2 s that a member waits for its peers.
 const FIRST_ROUND: Duration = Duration::from_millis(4500);
-const SECOND_ROUND: Duration = Duration::from_millis(3500);
+const SECOND_ROUND: Duration = Duration::from_secs(3);
 /// Number of endpoints that collect their peers' reports. With more, every member would report many times.
 const COLLECTORS: usize = 2;
 
@@ -32,6 +32,7 @@ const COLLECTORS: usize = 2;
 /// # Errors
 /// If no member responds: why not, for each endpoint.
 pub(crate) async fn examine(options: &ClientOptions, for_bundle: bool) -> Result<Cluster, String> {
+    let started = tokio::time::Instant::now();
     let first = Question { options, for_bundle, limit: FIRST_ROUND, collectors: Cell::new(COLLECTORS) };
     let mut answers = join_all(options.endpoints.iter().map(|endpoint| ask(&first, endpoint))).await;
     let id = answers.iter().filter_map(|it| Some(it.view.as_ref()?.id)).find(|id| *id != 0).unwrap_or(0);
@@ -45,10 +46,12 @@ pub(crate) async fn examine(options: &ClientOptions, for_bundle: bool) -> Result
     let is_new = |url: &&String| !options.endpoints.iter().any(|it| address(it) == address(url));
     let urls = found.members.iter().filter(|member| member.report.is_none()).flat_map(|it| &it.client_urls);
     let urls = urls.filter(is_new).filter(|url| !needs_tls || options.is_secure(url));
-    let second = Question { limit: SECOND_ROUND, collectors: Cell::new(0), ..first };
+    // On a busy host the first round can end late.
+    let limit = (FIRST_ROUND + SECOND_ROUND).saturating_sub(started.elapsed()).min(SECOND_ROUND);
+    let second = Question { limit, collectors: Cell::new(0), ..first };
     let clients = answers.iter().filter(|it| it.view.as_ref().is_some_and(|view| view.id == id));
     let client = clients.filter_map(|it| it.client.as_ref()).next().filter(|_| needs_space(&found));
-    let space = async { Some(space(client?).await) };
+    let space = async { Some(space(client?, limit).await) };
     let (more, space) = join(join_all(urls.map(|url| ask(&second, url))), space).await;
     let given = answers.len();
     answers.extend(more);
@@ -134,9 +137,9 @@ fn foreign(cluster: &Cluster, given: &[Answer]) -> Vec<Gap> {
     given.iter().filter(|answer| answer.view.as_ref().is_some_and(is_foreign)).map(gap).collect()
 }
 
-async fn space(client: &Client) -> Result<Space, String> {
+async fn space(client: &Client, limit: Duration) -> Result<Space, String> {
     let request = SpaceUsageRequest { limit: 1, ..Default::default() };
-    match tokio::time::timeout(SECOND_ROUND, client.space().space_usage(request)).await {
+    match tokio::time::timeout(limit, client.space().space_usage(request)).await {
         Ok(Ok(usage)) => Ok(usage.get_ref().into()),
         Ok(Err(status)) => Err(ClientError::from(status).to_string()),
         Err(_) => Err("no response in time".to_owned()),

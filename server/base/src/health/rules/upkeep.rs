@@ -37,11 +37,18 @@ pub(super) fn certificate_expiry(cluster: &Cluster) -> Vec<Finding> {
 pub(in crate::health) fn peer_certificates(cluster: &Cluster) -> Vec<Finding> {
     let finding = |(member, details): (&Member, &Details)| {
         let own = details.peer_certificates.as_ref().filter(|_| cluster.members.len() > 1)?;
-        let rejections =
-            cluster.details().filter(|(peer, _)| peer.id != member.id).filter_map(|(peer, theirs)| {
-                let verifier = theirs.peer_certificates.as_ref()?;
-                Some((peer, own.rejection_by(verifier, &member.peer_urls, theirs.time_ms / 1000)?))
-            });
+        // Most peers have the same CAs, and one verification serves for all of those.
+        let mut verdicts: Vec<(&str, Option<String>)> = Vec::new();
+        let peers = cluster.details().filter(|(peer, _)| peer.id != member.id);
+        let rejections = peers.filter_map(|(peer, theirs)| {
+            let verifier = theirs.peer_certificates.as_ref()?;
+            if verdicts.iter().all(|(trusted, _)| *trusted != verifier.trusted) {
+                let verdict = own.rejection_by(verifier, &member.peer_urls, theirs.time_ms / 1000);
+                verdicts.push((&verifier.trusted, verdict));
+            }
+            let (_, verdict) = verdicts.iter().find(|(trusted, _)| *trusted == verifier.trusted)?;
+            Some((peer, verdict.clone()?))
+        });
         let (peers, reasons): (Vec<_>, Vec<_>) = rejections.unzip();
         let reason = reasons.first().or(own.own_rejection.as_ref())?;
         let who = if peers.is_empty() { "its peers".to_owned() } else { labels(&peers) };
