@@ -34,8 +34,12 @@ fn assert_counted<'a>(counts: &Value, names: impl IntoIterator<Item = &'a str>) 
     }
 }
 
-/// Shortens `plan` so that its clients stop 2 s after the cluster must have recovered.
+/// Shortens `plan` so that its clients stop 2 s after the cluster must have recovered. That time counts from the
+/// last replacement of a member, which can end after the other faults, so such a plan keeps its length.
 fn shortened(plan: Plan) -> Plan {
+    if plan.faults.iter().any(|timed| matches!(timed.fault, Fault::Replace { .. })) {
+        return plan;
+    }
     let duration_ms = plan.calm_ms + Options::default().recovery.as_millis() as u64 + 2_000;
     let lies_from_ms = plan.lies_from_ms.map(|from_ms| from_ms + duration_ms - plan.duration_ms);
     Plan { duration_ms, lies_from_ms, ..plan }
