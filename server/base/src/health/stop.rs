@@ -1,8 +1,8 @@
 //! Decides whether a member can be stopped now. What is not known counts against it.
 
+use super::rules::maintenance::peer_certificates;
 use super::rules::members::{Condition, is_link_broken};
 use super::rules::plain;
-use super::rules::upkeep::peer_certificates;
 use super::{Cluster, Member, Readiness, Role};
 
 /// The reasons not to stop `target`. There are none if every replica set keeps a quorum of voters that have

@@ -1,10 +1,10 @@
 //! The rules, each a pure function from a cluster's facts to findings. `members` covers availability, `storage`
-//! space and disks, `load` the clients, and `upkeep` certificates, configuration and background work.
+//! space and disks, `load` the clients, and `maintenance` certificates, configuration and background work.
 
 mod load;
+pub(super) mod maintenance;
 pub(super) mod members;
 mod storage;
-pub(super) mod upkeep;
 
 use serde::Serialize;
 use sorted::DynSort as _;
@@ -28,13 +28,13 @@ const RULES: [fn(&Cluster) -> Vec<Finding>; 22] = [
     storage::syncs,
     load::rejections,
     load::watchers,
-    upkeep::certificate_expiry,
-    upkeep::peer_certificates,
-    upkeep::clocks,
-    upkeep::configuration,
-    upkeep::backups,
-    upkeep::standbys,
-    upkeep::moves,
+    maintenance::certificate_expiry,
+    maintenance::peer_certificates,
+    maintenance::clocks,
+    maintenance::configuration,
+    maintenance::backups,
+    maintenance::standbys,
+    maintenance::moves,
     gaps,
 ];
 

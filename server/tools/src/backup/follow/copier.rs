@@ -174,8 +174,8 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// Checks that nobody has removed what the next increment builds on: each time in a directory, and once a
-    /// minute in S3. No backup must be in progress, since that removes files too.
+    /// Checks that the newest backup's files and increments still exist: on each call for a directory, and once a
+    /// minute for S3. Do not call it during a backup, which also removes files.
     pub(super) fn check_location(&mut self) -> Result<(), BackupError> {
         let is_due = self.signed.is_some() && (self.writer.is_local() || is_due(self.checked));
         let Some(cursor) = self.cursor.as_ref().filter(|_| is_due) else { return Ok(()) };

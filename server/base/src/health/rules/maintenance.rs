@@ -1,4 +1,4 @@
-//! Rules for what operators keep up: certificates, clocks, releases and flags, backups, standbys and moves.
+//! Rules for routine maintenance: certificates, clocks, releases and flags, backups, standbys and moves.
 
 use sorted::DynSort as _;
 
