@@ -8,7 +8,7 @@ set -euo pipefail
 cd "$ROOT"
 NUMBER='[0-9]+\.[0-9]+\.[0-9]+'
 [[ $# = 1 && $1 =~ ^(--check|$NUMBER)$ ]] || usage
-BEFORE='^version = "|"keelson-(proto|tls)", version = "|^(version|appVersion): |keelson(-operator)?[:_-]|image\.tag=|tag: "|kubernetes\.io/version: "?'
+BEFORE='^version = "|libs/keelson-(proto|tls)", version = "|^(version|appVersion): |keelson(-operator)?[:_-]|image\.tag=|tag: "|kubernetes\.io/version: "?'
 FILES=(Cargo.toml charts/*/Chart.yaml charts/golden/*/*.yaml deploy/kubeadm/patches/*.yaml docs/operate/{helm,install,kubernetes,managers}.md)
 
 if [ "$1" != --check ]; then
