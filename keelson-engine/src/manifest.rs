@@ -35,6 +35,7 @@ use crate::compression::{Dictionary, DictionaryId};
 use crate::disk::{Disk, File};
 use crate::encoding::envelope::HEADER_LEN;
 use crate::error::{Error, Result};
+use crate::log::LogCheckpoint;
 use crate::run::{RunRecord, Runs};
 use crate::table::Applied;
 use crate::table::writer::TableRecord;
@@ -250,6 +251,17 @@ impl Manifest {
     /// What the manifest says.
     pub(crate) fn state(&self) -> &State {
         &self.state
+    }
+
+    /// The log's checkpoint, if there is one; [`Error::Corrupt`] if it does not decode.
+    pub(crate) fn log_checkpoint(&self) -> Result<Option<LogCheckpoint>> {
+        let Some(bytes) = &self.state.log else { return Ok(None) };
+        let reason = "failed to decode log checkpoint";
+        LogCheckpoint::decode(bytes).map(Some).ok_or_else(|| Error::Corrupt {
+            file: self.name(),
+            offset: 0,
+            reason,
+        })
     }
 
     /// Name of the file that counts.

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, File};
 use crate::error::{Error, Result};
-use crate::log::LogCheckpoint;
 use crate::log::verify::ListedSegment;
 use crate::manifest::{CURRENT, Manifest};
 use crate::run::{Run, RunRecord, RunScan};
@@ -46,9 +45,7 @@ impl FileVerifier {
             state.tables.iter().map(|it| (crate::table::writer::file_name(it.uid), Listed::Table(*it)));
         let runs = state.runs.iter().map(|it| (crate::run::file_name(it.uid), Listed::Run(*it)));
         let mut files: BTreeMap<_, _> = tables.chain(runs).collect();
-        if let Some(log) = &state.log {
-            let log = LogCheckpoint::decode(log)
-                .ok_or_else(|| corrupt(manifest.name(), "failed to decode log checkpoint"))?;
+        if let Some(log) = manifest.log_checkpoint()? {
             files.extend(ListedSegment::all(&log).map(|it| (it.name(), Listed::Segment(it))));
         }
         Ok(FileVerifier(files))

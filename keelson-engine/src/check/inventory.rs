@@ -9,7 +9,7 @@ use super::Damage;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::file_names::is_data_file;
-use crate::log::{LogCheckpoint, LogContent};
+use crate::log::LogContent;
 use crate::manifest::{self, DictionaryRecord, Manifest};
 use crate::run::{Run, RunRecord, Runs};
 use crate::table::Applied;
@@ -134,14 +134,7 @@ pub fn inspect(disk: &Arc<dyn Disk>) -> Result<Inventory> {
         }
     }
     inventory.runs.sort_by_key(|run| run.uid);
-    let checkpoint = state.log.as_ref().map(|bytes| {
-        LogCheckpoint::decode(bytes).ok_or_else(|| Error::Corrupt {
-            file: manifest.name(),
-            offset: 0,
-            reason: "failed to decode log checkpoint",
-        })
-    });
-    match crate::log::verify::content(&**disk, checkpoint.transpose()?.as_ref()) {
+    match crate::log::verify::content(&**disk, manifest.log_checkpoint()?.as_ref()) {
         Ok(log) => inventory.log = log,
         Err(error) => inventory.damages.push(error.into()),
     }

@@ -7,21 +7,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+pub(crate) use super::memory::Dice;
 use super::{Disk, File, MemoryDisk};
-
-/// A small pseudorandom number generator (splitmix64).
-#[derive(Debug)]
-pub(crate) struct Dice(pub(crate) u64);
-
-impl Dice {
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % bound
-    }
-}
 
 /// A crash image: the disk contents that a power failure could leave.
 #[derive(Debug)]

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Name of the lock file, which a process locks while it uses the directory.
-pub(super) const LOCK: &str = "LOCK";
+pub const LOCK: &str = "LOCK";
 
 /// Maximum number of buffers (parts) in one `pwritev` (Linux's `UIO_MAXIOV`).
 const PARTS_MAX: usize = 1024;

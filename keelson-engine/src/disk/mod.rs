@@ -34,6 +34,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use dir::DirDisk;
+#[doc(hidden)]
+pub use dir::LOCK;
 pub use memory::MemoryDisk;
 pub use name::check_name;
 #[doc(hidden)]

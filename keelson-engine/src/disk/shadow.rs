@@ -78,10 +78,6 @@ impl Disk for ShadowDisk {
     fn free_bytes(&self) -> io::Result<u64> {
         Ok(u64::MAX)
     }
-
-    fn total_bytes(&self) -> io::Result<u64> {
-        Ok(u64::MAX)
-    }
 }
 
 /// An underlying file and the pages that were written over it.

@@ -13,7 +13,7 @@ use crate::damages::Damages;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::file_names::{is_data_file, number_of, table_or_run_uid};
-use crate::log::{GroupId, Log, LogCheckpoint, SegmentInfo};
+use crate::log::{GroupId, Log, SegmentInfo};
 use crate::manifest::{self, CURRENT, CURRENT_NEW, Manifest};
 use crate::mvcc::view::View;
 use crate::run::{Run, Runs};
@@ -65,7 +65,7 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: Options) -> Result<Opened> 
             dictionaries.retire(record.id);
         }
     }
-    let checkpoint = log_checkpoint(&manifest)?;
+    let checkpoint = manifest.log_checkpoint()?;
     crate::mixture::check(&*disk, &names, &manifest, checkpoint.as_ref())?;
     let log = Log::open(Arc::clone(&disk), options.log.clone(), checkpoint.as_ref())?;
     remove_unborn(&*disk, state.next_uid)?;
@@ -127,15 +127,6 @@ pub(super) fn overlap(table: &Table) -> Error {
     Error::Corrupt { file: file_name(table.record().uid), offset: 0, reason }
 }
 
-fn log_checkpoint(manifest: &Manifest) -> Result<Option<LogCheckpoint>> {
-    let Some(bytes) = &manifest.state().log else { return Ok(None) };
-    LogCheckpoint::decode(bytes).map(Some).ok_or_else(|| Error::Corrupt {
-        file: manifest.name(),
-        offset: 0,
-        reason: "failed to decode log checkpoint",
-    })
-}
-
 /// Bytes of the segments with entries after `flushed`, which every restart reads until they are flushed.
 fn bytes_behind(log: &Log, flushed: &Applied) -> u64 {
     let places = |group| Some((group, (log.bounds(group)?.last.1, flushed.groups.get(&group).copied())));
@@ -164,7 +155,7 @@ pub(super) fn salvage(disk: &Arc<dyn Disk>, options: &Options) -> Result<Remains
         offset: 0,
         reason: "file is missing",
     })?;
-    let log = Log::open(Arc::clone(disk), options.log.clone(), log_checkpoint(&manifest)?.as_ref())?;
+    let log = Log::open(Arc::clone(disk), options.log.clone(), manifest.log_checkpoint()?.as_ref())?;
     Ok(Remains { state: manifest.state().state.clone(), log })
 }
 

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use super::Engine;
 use crate::check::Damage;
 use crate::check::sums::SumsWalk;
+use crate::disk::File;
 use crate::disk::ahead::ReadAhead;
 use crate::error::{Error, Result};
 use crate::log::verify::LiveScan;
@@ -174,20 +175,7 @@ fn runs_step(
 fn open_run(engine: &Engine, record: RunRecord, done: &mut ScrubStep) -> Result<Option<RunScan>> {
     // Holding the run keeps its file from being removed.
     let Ok(_held) = engine.values.runs.get(record.uid) else { return Ok(None) };
-    let name = crate::run::file_name(record.uid);
-    let opened = engine
-        .disk
-        .open_uncached(&name)
-        .and_then(ReadAhead::wrap)
-        .map_err(|source| Error::io(&name, &source));
-    match opened.and_then(|file| RunScan::new(Run::of(file, record)?)) {
-        Ok(scan) => Ok(Some(scan)),
-        Err(error @ (Error::Corrupt { .. } | Error::Io { .. })) => {
-            done.damages.push(error.into());
-            Ok(None)
-        }
-        Err(error) => Err(error),
-    }
+    reopen(engine, &crate::run::file_name(record.uid), done, |file| RunScan::new(Run::of(file, record)?))
 }
 
 fn tables_step(
@@ -207,20 +195,13 @@ fn tables_step(
     let Some(mut verification) = verification else { return Ok(Scrub::Tables(records, None)) };
     let before = verification.position();
     let mut found = Vec::new();
-    match verification.step(budget, &mut found) {
-        Ok(true) => {
-            done.damages.extend(found.into_iter().map(Damage::from));
-            done.bytes = verification.position() - before;
-            Ok(Scrub::Tables(records, None))
-        }
-        rest => {
-            // Report an unreadable block; the next step continues after it.
-            found.extend(rest.err());
-            done.damages.extend(found.into_iter().map(Damage::from));
-            done.bytes = verification.position() - before;
-            Ok(Scrub::Tables(records, Some(verification)))
-        }
-    }
+    let step = verification.step(budget, &mut found);
+    let ended = matches!(step, Ok(true));
+    // Report an unreadable block; the next step continues after it.
+    found.extend(step.err());
+    done.damages.extend(found.into_iter().map(Damage::from));
+    done.bytes = verification.position() - before;
+    Ok(Scrub::Tables(records, (!ended).then_some(verification)))
 }
 
 /// Reopens a table, bypassing the page cache; `None` if it has been removed or is corrupt.
@@ -231,18 +212,25 @@ fn open(engine: &Engine, record: TableRecord, done: &mut ScrubStep) -> Result<Op
         return Ok(None);
     }
     let name = crate::table::writer::file_name(record.uid);
-    let opened = engine
-        .disk
-        .open_uncached(&name)
-        .and_then(ReadAhead::wrap)
-        .map_err(|source| Error::io(&name, &source));
-    match opened.and_then(|file| Table::of(file, record, new_cache(0))) {
-        Ok(table) => Ok(Some(Verification::new(Arc::new(table)))),
+    reopen(engine, &name, done, |file| {
+        Ok(Verification::new(Arc::new(Table::of(file, record, new_cache(0))?)))
+    })
+}
+
+/// Opens a file uncached, and passes it to `parse`. Corruption and I/O errors go into `done`, and give `None`.
+fn reopen<T>(
+    engine: &Engine,
+    name: &str,
+    done: &mut ScrubStep,
+    parse: impl FnOnce(Arc<dyn File>) -> Result<T>,
+) -> Result<Option<T>> {
+    let opened = engine.disk.open_uncached(name).and_then(ReadAhead::wrap);
+    match opened.map_err(|source| Error::io(name, &source)).and_then(parse) {
         Err(error @ (Error::Corrupt { .. } | Error::Io { .. })) => {
             done.damages.push(error.into());
             Ok(None)
         }
-        Err(error) => Err(error),
+        parsed => parsed.map(Some),
     }
 }
 

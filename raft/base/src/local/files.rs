@@ -31,7 +31,7 @@ pub fn is_store_file(name: &str) -> bool {
         .iter()
         .find_map(|it| name.strip_suffix(it))
         .unwrap_or(name);
-    name == "LOCK"
+    name == engine::disk::LOCK
         || engine::is_store_file(name)
         || METADATA.contains(&name.strip_suffix(".new").unwrap_or(name))
 }

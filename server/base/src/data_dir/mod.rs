@@ -15,7 +15,7 @@ pub mod swap;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use engine::disk::{DirDisk, Disk as _};
+use engine::disk::{DirDisk, Disk as _, LOCK};
 use sorted::DynSort as _;
 
 use crate::errors::ServeError;
@@ -25,8 +25,6 @@ use crate::values::spelling::Remedies;
 pub const MANIFEST_POINTER: &str = "CURRENT";
 /// The file that exists once a member has been started on the directory.
 pub const IDENTITY: &str = "IDENTITY";
-/// The file that a running member locks.
-const LOCK: &str = "LOCK";
 /// Marks a directory into which a tool is writing a store, until the store has its identity. A partial store
 /// may otherwise look like an unused directory.
 const UNFINISHED: &str = "UNFINISHED";

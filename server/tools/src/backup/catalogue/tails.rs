@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::disk::{Disk as _, MemoryDisk};
+use engine::disk::{Disk as _, LOCK, MemoryDisk};
 use raft::{Clocks, LogPosition};
 use sorted::DynSort as _;
 
@@ -313,7 +313,7 @@ impl LogWriter {
         let missing = match needed.find(|name| !present.contains(name)) {
             Some(name) => name,
             // A directory does not list it. In S3, each change checks the lock.
-            None if self.is_local() && !Path::new(&self.path).join("LOCK").exists() => "LOCK",
+            None if self.is_local() && !Path::new(&self.path).join(LOCK).exists() => LOCK,
             None if extended.log_end().is_some_and(|(_, end)| end.index < index) => "an increment",
             None => return Ok(()),
         };
