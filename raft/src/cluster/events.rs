@@ -27,7 +27,7 @@ use crate::types::Counters;
 use crate::types::FormatVersion;
 use crate::types::activity::{ClusterEvent, KEY_BYTES_MAX, NAME_BYTES_MAX, ROWS_MAX, printable};
 use crate::types::policy::Policy;
-use crate::types::request::{Alarm, AlarmKind};
+use crate::types::request::Alarm;
 
 const EVENTS_MAX: usize = ROWS_MAX as usize;
 /// Maximum number of range changes listed individually per tick. More are summarized in one event, so that
@@ -201,7 +201,7 @@ fn changes(old: &Facts, new: &Facts, observer: &str) -> Vec<(&'static str, Strin
         });
     }
     for (alarm, _, after) in differences(&old.alarms, &new.alarms) {
-        let kind = if alarm.kind == AlarmKind::NoSpace { "NOSPACE" } else { "CORRUPT" };
+        let kind = alarm.kind.name();
         let what = if after.is_some() { "raised" } else { "cleared" };
         events.push(("alarm", format!("{kind} alarm {what} for {}", name(alarm.member))));
     }
@@ -258,6 +258,7 @@ fn differences<'a, K: Ord, V: PartialEq>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::request::AlarmKind;
 
     #[test]
     fn each_change_is_one_event() {

@@ -168,10 +168,7 @@ pub(super) fn alarm_member(alarm: Alarm) -> AlarmMember {
 
 /// Formats an alarm as Go prints the protobuf message, which omits a member ID of 0.
 fn alarm_text(alarm: Alarm) -> String {
-    let kind = match alarm.kind {
-        AlarmKind::NoSpace => "NOSPACE",
-        AlarmKind::Corrupt => "CORRUPT",
-    };
+    let kind = alarm.kind.name();
     if alarm.member == 0 {
         format!("alarm:{kind}")
     } else {

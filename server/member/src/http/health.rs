@@ -169,10 +169,7 @@ async fn unhealthy(view: &View, query: &Query, serializable: bool) -> Option<Str
         return Some(reason);
     }
     for alarm in view.store.alarms() {
-        let name = match alarm.kind {
-            AlarmKind::NoSpace => "NOSPACE",
-            AlarmKind::Corrupt => "CORRUPT",
-        };
+        let name = alarm.kind.name();
         if !query.has("exclude", name) {
             tracing::warn!(alarm = name, "serving /health false due to an alarm");
             return Some(format!("ALARM {name}"));

@@ -9,7 +9,6 @@ use axum::Json;
 use axum::extract::State;
 use raft::Store;
 use raft::policy::QuotaUsage;
-use raft::request::AlarmKind;
 use raft::sets::SetStatus;
 use serde_json::{Value, json};
 use sorted::DynSort as _;
@@ -27,13 +26,8 @@ const TEXT_BYTES_MAX: usize = 256;
 pub(super) async fn members_and_admission(State(Context { store, .. }): State<Context>) -> Json<Value> {
     let members = members(&store).await;
     let status = store.status();
-    let alarms = status.alarms.iter().map(|alarm| {
-        let kind = match alarm.kind {
-            AlarmKind::NoSpace => "NOSPACE",
-            AlarmKind::Corrupt => "CORRUPT",
-        };
-        json!({ "kind": kind, "member": id(alarm.member) })
-    });
+    let alarms =
+        status.alarms.iter().map(|alarm| json!({ "kind": alarm.kind.name(), "member": id(alarm.member) }));
     let classes = store.class_stats().into_iter().map(|stats| {
         json!({
             "name": stats.class.name(),
