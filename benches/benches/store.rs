@@ -9,7 +9,7 @@ use engine::{Engine, Options};
 use futures_util::future::join_all;
 use raft::auth::{Access, AuthChange, Permission};
 use raft::request::{Member, Put, Range};
-use raft::{Budget, Committer, Dialer, Identity, MemberRules, Origin, Store, StoreConfig};
+use raft::{Budget, Committer, Store, StoreConfig};
 use tokio::sync::{Notify, mpsc};
 
 #[path = "support/data.rs"]
@@ -23,28 +23,8 @@ const KEYS: u64 = 10_000;
 
 fn config() -> StoreConfig {
     let member = Member { id: 1, name: "bench".to_owned(), ..Member::default() };
-    StoreConfig {
-        identity: Identity::new(Origin::alone(1, member.clone()), 1),
-        dialer: Dialer::nobody(),
-        compression: Default::default(),
-        member,
-        member_rules: MemberRules::default(),
-        forces_new_cluster: false,
-        heartbeat_ms: 100,
-        election_ms: 1000,
-        max_txn_ops: 128,
-        max_request_bytes: 1_572_864,
-        part_keys: 4096,
-        narrow_changes_max: 1024,
-        quota_bytes: 0,
-        kept_log_bytes: 1 << 30,
-        clears_alarms: true,
-        wall_clock: || 0,
-        progress_interval_ms: 600_000,
-        compare_ms: 0,
-        answers: Budget::new(256 << 20),
-        seed: 1,
-    }
+    let answers = Budget::new(256 << 20);
+    StoreConfig { part_keys: 4096, narrow_changes_max: 1024, answers, ..StoreConfig::alone(1, member) }
 }
 
 /// Opens a store; committer and maintenance are tasks beside it.

@@ -13,39 +13,16 @@ use super::Store;
 use super::kv::{LONG_ROWS, read_newest};
 use crate::consensus::{Committer, Configuration, LogReads};
 use crate::eval::{EngineView, View};
-use crate::local::identity::{Identity, Origin};
-use crate::local::{MemberRules, StoreConfig};
+use crate::local::StoreConfig;
 use crate::state::{KeyChange, StoredChanges};
+use crate::types::Error;
 use crate::types::request::{
     Compare, CompareResult, CompareTarget, LeaseGrant, Member, Put, Range, Txn, TxnOp,
 };
-use crate::types::{Budget, Dialer, Error};
 use crate::watch::WatchCreate;
 
 async fn alone() -> Store {
-    let member = Member { id: 7, ..Member::default() };
-    let config = StoreConfig {
-        identity: Identity::new(Origin::alone(9, member.clone()), 1),
-        member,
-        dialer: Dialer::nobody(),
-        compression: Default::default(),
-        member_rules: MemberRules::default(),
-        forces_new_cluster: false,
-        heartbeat_ms: 100,
-        election_ms: 1000,
-        max_txn_ops: 128,
-        max_request_bytes: 1_572_864,
-        part_keys: 4,
-        narrow_changes_max: 4,
-        quota_bytes: 0,
-        kept_log_bytes: 1 << 30,
-        clears_alarms: true,
-        wall_clock: || 0,
-        progress_interval_ms: 600_000,
-        compare_ms: 0,
-        answers: Budget::new(1 << 20),
-        seed: 1,
-    };
+    let config = StoreConfig::alone(9, Member { id: 7, ..Member::default() });
     let opened = Engine::open(Arc::new(MemoryDisk::new()), Options::default()).expect("the engine opens");
     let work = Arc::new(Notify::new());
     let wake = Arc::clone(&work);

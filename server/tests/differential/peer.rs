@@ -34,6 +34,16 @@ pub(crate) struct Peer {
     revision: i64,
 }
 
+/// The message of a call's result, without the responder's identity in its header.
+macro_rules! cleaned {
+    ($peer:ident, $result:expr) => {
+        $result.map(tonic::Response::into_inner).map(|mut answer| {
+            clean(&mut answer.header, &mut $peer.revision);
+            answer
+        })
+    };
+}
+
 impl Peer {
     pub(crate) async fn connect(address: SocketAddr) -> Peer {
         let connection = Connection::new(address).await;
@@ -62,46 +72,27 @@ impl Peer {
     /// Runs one step, and returns its normalized outcome.
     pub(crate) async fn take(&mut self, step: &Step) -> Outcome {
         match step {
-            Step::Range(request) => {
-                let mut result = self.kv.range(request.clone()).await.map(tonic::Response::into_inner);
-                self.clean(&mut result, |answer| &mut answer.header);
-                Outcome::of(result)
-            }
+            Step::Range(request) => Outcome::of(cleaned!(self, self.kv.range(request.clone()).await)),
             Step::RangeStream(request) => self.range_stream(request.clone()).await,
-            Step::Put(request) => {
-                let mut result = self.kv.put(request.clone()).await.map(tonic::Response::into_inner);
-                self.clean(&mut result, |answer| &mut answer.header);
-                Outcome::of(result)
-            }
+            Step::Put(request) => Outcome::of(cleaned!(self, self.kv.put(request.clone()).await)),
             Step::DeleteRange(request) => {
-                let mut result = self.kv.delete_range(request.clone()).await.map(tonic::Response::into_inner);
-                self.clean(&mut result, |answer| &mut answer.header);
-                Outcome::of(result)
+                Outcome::of(cleaned!(self, self.kv.delete_range(request.clone()).await))
             }
             Step::Txn(request) => {
-                let mut result = self.kv.txn(request.clone()).await.map(tonic::Response::into_inner);
-                self.clean(&mut result, |answer| &mut answer.header);
+                let result = cleaned!(self, self.kv.txn(request.clone()).await);
                 if let Ok(answer) = &result {
                     assert_inner_headers(answer);
                 }
                 Outcome::of(result)
             }
-            Step::Compact(request) => {
-                let mut result = self.kv.compact(*request).await.map(tonic::Response::into_inner);
-                self.clean(&mut result, |answer| &mut answer.header);
-                Outcome::of(result)
-            }
+            Step::Compact(request) => Outcome::of(cleaned!(self, self.kv.compact(*request).await)),
             Step::LeaseGrant(request) => self.lease_grant(*request).await,
             Step::LeaseRevoke(request) => {
-                let mut result = self.lease.lease_revoke(*request).await.map(tonic::Response::into_inner);
-                self.clean(&mut result, |answer| &mut answer.header);
-                Outcome::of(result)
+                Outcome::of(cleaned!(self, self.lease.lease_revoke(*request).await))
             }
             Step::LeaseKeepAlive(request) => self.keep_alive(*request).await,
             Step::LeaseTimeToLive(request) => {
-                let mut result =
-                    self.lease.lease_time_to_live(*request).await.map(tonic::Response::into_inner);
-                self.clean(&mut result, |answer| &mut answer.header);
+                let mut result = cleaned!(self, self.lease.lease_time_to_live(*request).await);
                 if let Ok(answer) = &mut result
                     && answer.ttl > 0
                 {
@@ -114,41 +105,24 @@ impl Peer {
                 Outcome::of(result)
             }
             Step::LeaseLeases(request) => {
-                let mut result = self.lease.lease_leases(*request).await.map(tonic::Response::into_inner);
-                self.clean(&mut result, |answer| &mut answer.header);
+                let mut result = cleaned!(self, self.lease.lease_leases(*request).await);
                 if let Ok(answer) = &mut result {
                     answer.leases.sort_by_key(|lease| lease.id);
                 }
                 Outcome::of(result)
             }
             Step::Alarm(request) => {
-                let mut result = self.maintenance.alarm(*request).await.map(tonic::Response::into_inner);
-                self.clean(&mut result, |answer| &mut answer.header);
+                let mut result = cleaned!(self, self.maintenance.alarm(*request).await);
                 if let Ok(answer) = &mut result {
                     answer.alarms.sort_by_key(|alarm| (alarm.member_id, alarm.alarm));
                 }
                 Outcome::of(result)
             }
-            Step::HashKv(request) => {
-                let mut result = self.maintenance.hash_kv(*request).await.map(tonic::Response::into_inner);
-                self.clean(&mut result, |answer| &mut answer.header);
-                Outcome::of(result)
-            }
+            Step::HashKv(request) => Outcome::of(cleaned!(self, self.maintenance.hash_kv(*request).await)),
             Step::Call(call) => self.caller.take(call).await,
             Step::WatchCreate(on) => self.watches.create(on, &mut self.revision).await,
             Step::WatchCancel(on) => self.watches.cancel(on, &mut self.revision).await,
             Step::Settle => self.watches.settle(self.revision).await,
-        }
-    }
-
-    /// Removes the responder's identity from a response's header.
-    fn clean<T>(
-        &mut self,
-        result: &mut Result<T, Status>,
-        header: impl Fn(&mut T) -> &mut Option<pb::ResponseHeader>,
-    ) {
-        if let Ok(answer) = result {
-            clean(header(answer), &mut self.revision);
         }
     }
 
@@ -178,8 +152,7 @@ impl Peer {
     }
 
     async fn lease_grant(&mut self, request: pb::LeaseGrantRequest) -> Outcome {
-        let mut result = self.lease.lease_grant(request).await.map(tonic::Response::into_inner);
-        self.clean(&mut result, |answer| &mut answer.header);
+        let mut result = cleaned!(self, self.lease.lease_grant(request).await);
         if let Ok(answer) = &mut result
             && (request.id == 0 || answer.ttl < SHORT_LEASE_SECONDS)
         {
@@ -195,14 +168,13 @@ impl Peer {
 
     async fn keep_alive(&mut self, request: pb::LeaseKeepAliveRequest) -> Outcome {
         let answers = self.lease.lease_keep_alive(tokio_stream::once(request)).await;
-        let mut result = match answers {
+        let result = match answers {
             Ok(answers) => {
                 answers.into_inner().next().await.unwrap_or_else(|| Err(Status::unknown("no answer")))
             }
             Err(status) => Err(status),
         };
-        self.clean(&mut result, |answer| &mut answer.header);
-        Outcome::of(result)
+        Outcome::of(cleaned!(self, result.map(tonic::Response::new)))
     }
 }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::identity::Identity;
+use super::identity::{Identity, Origin};
 use crate::types::request::Member;
 use crate::types::{Budget, Dialer};
 
@@ -74,6 +74,33 @@ pub struct StoreConfig {
 }
 
 impl StoreConfig {
+    /// Settings for tests and benchmarks: `member` founds a cluster alone, with etcd's timeouts and request
+    /// limits, no quota, a stopped wall clock and a fixed seed.
+    pub fn alone(cluster_id: u64, member: Member) -> StoreConfig {
+        StoreConfig {
+            identity: Identity::new(Origin::alone(cluster_id, member.clone()), 1),
+            member,
+            dialer: Dialer::nobody(),
+            compression: Default::default(),
+            member_rules: MemberRules::default(),
+            forces_new_cluster: false,
+            heartbeat_ms: 100,
+            election_ms: 1000,
+            max_txn_ops: 128,
+            max_request_bytes: 1_572_864,
+            part_keys: 4,
+            narrow_changes_max: 4,
+            quota_bytes: 0,
+            kept_log_bytes: 1 << 30,
+            clears_alarms: true,
+            wall_clock: || 0,
+            progress_interval_ms: 600_000,
+            compare_ms: 0,
+            answers: Budget::new(1 << 20),
+            seed: 1,
+        }
+    }
+
     /// The shortest time to live that a lease gets, seconds: one and a half election timeouts, as in etcd.
     #[must_use]
     pub fn min_lease_ttl_seconds(&self) -> i64 {

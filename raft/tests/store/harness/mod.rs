@@ -19,36 +19,12 @@ use engine::{Engine, Options};
 use raft::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, KeyValue, LeaseGrant, Member, Put, Range, Txn, TxnOp,
 };
-use raft::{
-    Budget, Committer, Dialer, Identity, LogReads, MemberRules, Origin, Spawner, Store, StoreConfig,
-    WatchAnswer, WatchCreate, WatchStream,
-};
+use raft::{Committer, LogReads, Spawner, Store, StoreConfig, WatchAnswer, WatchCreate, WatchStream};
 use tokio::sync::{Notify, watch};
 
 pub(crate) fn config() -> StoreConfig {
     let member = Member { id: 7, name: "m".to_owned(), ..Member::default() };
-    StoreConfig {
-        identity: Identity::new(Origin::alone(9, member.clone()), 1),
-        member,
-        dialer: Dialer::nobody(),
-        compression: Default::default(),
-        member_rules: MemberRules::default(),
-        forces_new_cluster: false,
-        heartbeat_ms: 100,
-        election_ms: 1000,
-        max_txn_ops: 128,
-        max_request_bytes: 1_572_864,
-        part_keys: 4,
-        narrow_changes_max: 4,
-        quota_bytes: 0,
-        kept_log_bytes: 1 << 30,
-        clears_alarms: true,
-        wall_clock: || 1_000_000,
-        progress_interval_ms: 600_000,
-        compare_ms: 0,
-        answers: Budget::new(1 << 20),
-        seed: 1,
-    }
+    StoreConfig { wall_clock: || 1_000_000, ..StoreConfig::alone(9, member) }
 }
 
 /// Small segments and memtables, so that short tests seal, flush and merge.
