@@ -38,15 +38,6 @@ pub struct Elector {
     answered_at: Cell<Instant>,
 }
 
-impl std::fmt::Debug for Elector {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Elector")
-            .field("name", &self.name)
-            .field("identity", &self.identity)
-            .finish_non_exhaustive()
-    }
-}
-
 impl Elector {
     /// Creates a candidate for the Lease `name` in `namespace`.
     #[must_use]

@@ -38,12 +38,6 @@ pub struct Report {
     events: Rc<(RefCell<VecDeque<Pending>>, Notify)>,
 }
 
-impl std::fmt::Debug for Report {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Report").field("instance", &self.instance).finish_non_exhaustive()
-    }
-}
-
 impl Report {
     /// Creates the reporter for the replica named `instance`.
     #[must_use]

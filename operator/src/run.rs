@@ -81,12 +81,6 @@ pub struct Replica {
     report: Report,
 }
 
-impl std::fmt::Debug for Replica {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Replica").field("elector", &self.elector).finish_non_exhaustive()
-    }
-}
-
 impl Replica {
     /// Creates a replica without starting it. `identity` must be unique per process.
     ///

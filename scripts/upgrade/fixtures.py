@@ -181,13 +181,6 @@ def compact(cluster: Cluster) -> int:
     return revision
 
 
-def raise_alarm(cluster: Cluster) -> None:
-    cluster.kill()
-    cluster.start("--quota-backend-bytes=1")
-    cluster.run("put", "raises", "NOSPACE", check=False)
-    wait_for(lambda: cluster.get("alarm", "list").get("alarms"), "the alarm")
-
-
 def add_users(cluster: Cluster) -> None:
     for words in (
         "role add root", "role add reader", "role add writer",

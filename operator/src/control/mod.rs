@@ -97,12 +97,6 @@ pub struct Controller {
     worked_at: Cell<Instant>,
 }
 
-impl std::fmt::Debug for Controller {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Controller").field("limits", &self.limits).finish_non_exhaustive()
-    }
-}
-
 /// The reason why a reconciliation must be retried.
 #[derive(Debug)]
 enum Trouble {

@@ -69,12 +69,6 @@ pub struct Committer {
     availability: Arc<Availability>,
 }
 
-impl Debug for Committer {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Committer").finish_non_exhaustive()
-    }
-}
-
 impl Committer {
     pub(super) fn new(log: Arc<Log>, wake: Wake, availability: Arc<Availability>) -> Arc<Self> {
         Arc::new(Committer { log, waiters: Mutex::new(VecDeque::new()), wake, availability })
@@ -177,7 +171,6 @@ impl Committer {
 }
 
 /// The queue of log reads that block on the disk. Its owner calls [`LogRead::run`] on each, on a thread that may block.
-#[derive(Debug)]
 pub struct LogReads(mpsc::UnboundedReceiver<LogRead>);
 
 impl LogReads {
@@ -189,12 +182,6 @@ impl LogReads {
 
 /// Work that a task waits for: reading up to a MiB of entries, encoding the state for a raft snapshot, or recording a format version.
 pub struct LogRead(Box<dyn FnOnce() + Send + Sync>);
-
-impl std::fmt::Debug for LogRead {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LogRead").finish_non_exhaustive()
-    }
-}
 
 impl LogRead {
     /// Performs the blocking work, and sends the result to the waiting task.

@@ -28,7 +28,6 @@
 //! RECOVERIES. In a rejection by a member of a recovered cluster, its [`Descent`] follows the announcement. A
 //! hello to member [`NO_MEMBER`] serves only to get that rejection.
 
-use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,12 +131,6 @@ impl Us {
             reached_at: Arc::new(|_, _| {}),
             shut_out: Arc::new(|_| {}),
         }
-    }
-}
-
-impl fmt::Debug for Us {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Us").field("member_id", &self.member_id).finish_non_exhaustive()
     }
 }
 

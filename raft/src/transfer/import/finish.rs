@@ -19,7 +19,7 @@ use crate::types::{Bump, Error, FormatVersion, Past, Result};
 const BUMPED_REVISION_MAX: i64 = 1 << 62;
 
 /// How a new store differs from its source. The default is an exact copy.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct FinishOptions {
     /// How far the revision is raised. Keys keep their revisions.
     pub bump: Bump,
@@ -27,12 +27,6 @@ pub struct FinishOptions {
     pub source_cluster_id: u64,
     /// Whether to leave out the range policy's pins to groups that the new cluster lacks.
     pub drops_unusable_pins: bool,
-}
-
-impl Default for FinishOptions {
-    fn default() -> Self {
-        FinishOptions { bump: Bump::By(0), source_cluster_id: 0, drops_unusable_pins: false }
-    }
 }
 
 /// What a new store takes from its source at the end of the import.

@@ -68,12 +68,6 @@ pub struct ImportTail {
     attaches: bool,
 }
 
-impl std::fmt::Debug for ImportTail {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ImportTail").field("import", &self.import).finish_non_exhaustive()
-    }
-}
-
 impl Import {
     /// Ends the import of keys, and starts the replay of logged requests.
     ///

@@ -46,12 +46,6 @@ pub struct StoppedMember {
     old: OldStore,
 }
 
-impl std::fmt::Debug for StoppedMember {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("StoppedMember").finish_non_exhaustive()
-    }
-}
-
 impl StoppedMember {
     /// Reads the log in `disk` since the last flush, or all of a corrupt one; `None` if the directory has no store.
     ///

@@ -83,12 +83,6 @@ pub struct RebuildPort {
     pub(super) lifecycle: Arc<Lifecycle>,
 }
 
-impl std::fmt::Debug for RebuildPort {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RebuildPort").finish_non_exhaustive()
-    }
-}
-
 impl RebuildPort {
     pub(super) fn new(
         (identity, lineage): (&Identity, Lineage),

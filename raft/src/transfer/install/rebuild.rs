@@ -56,12 +56,6 @@ pub struct Rebuild {
     shortage: Option<Shortage>,
 }
 
-impl std::fmt::Debug for Rebuild {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Rebuild").finish_non_exhaustive()
-    }
-}
-
 impl Drop for Rebuild {
     fn drop(&mut self) {
         // Its inventory is outdated once raft runs, and open files keep their space.

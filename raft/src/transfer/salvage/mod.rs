@@ -42,12 +42,6 @@ use rows::{Row, Rows};
 /// The recoverable content of a store. It keeps all keys in memory, but not their values.
 pub struct Salvage(Replay);
 
-impl std::fmt::Debug for Salvage {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Salvage").field("revision", &self.0.revision).finish_non_exhaustive()
-    }
-}
-
 impl Salvage {
     /// Reads the tables and the log of `store`, which is `directory` or its diverged store.
     ///

@@ -18,7 +18,6 @@ use super::{BackupError, Result, SaveOptions, Saved, clean};
 use crate::data_dir::{IMPORTED_STORE, has_member};
 
 /// The data directories of stopped members, one of each replica set.
-#[derive(Debug)]
 pub struct DataDirs {
     survivors: Survivors,
     locks: Vec<DirDisk>,

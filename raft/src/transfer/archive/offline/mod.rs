@@ -67,12 +67,6 @@ pub struct Recovered {
     pub revoked_keys: u64,
 }
 
-impl std::fmt::Debug for Survivors {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Survivors").field("highest", &self.end.revision).finish_non_exhaustive()
-    }
-}
-
 impl Survivors {
     /// Opens and replays the data directories `disks`, each paired with a name for error messages. This
     /// writes to them, so pass copies or [shadows](engine::disk::ShadowDisk).

@@ -40,12 +40,6 @@ pub struct Start<'a> {
     pub stop: Flag,
 }
 
-impl std::fmt::Debug for Start<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Start").field("settings", self.settings).finish_non_exhaustive()
-    }
-}
-
 /// Why a member stopped without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {

@@ -92,12 +92,6 @@ pub struct Member {
     status_page: Option<Arc<StatusPage>>,
 }
 
-impl std::fmt::Debug for Member {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Member").field("store", &self.store).finish_non_exhaustive()
-    }
-}
-
 impl Member {
     /// Starts the member's background tasks for an open store, in the runtime of the calling task.
     /// Connections and streams end when `stopping` is raised.

@@ -33,12 +33,6 @@ pub struct RepairPort {
     ended: Flag,
 }
 
-impl std::fmt::Debug for RepairPort {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RepairPort").finish_non_exhaustive()
-    }
-}
-
 impl RepairPort {
     /// Serves one connection.
     pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(self, stream: S) {
