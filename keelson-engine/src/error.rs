@@ -78,6 +78,12 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether every replica that applies the same command gets this error. A replica that gets any other error must stop.
+    #[must_use]
+    pub fn is_deterministic(&self) -> bool {
+        matches!(self, Error::Compacted { .. })
+    }
+
     /// An I/O error on a named file; a full disk becomes [`Error::Full`].
     #[must_use]
     pub fn io(file: &str, source: &std::io::Error) -> Self {
