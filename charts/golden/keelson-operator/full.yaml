@@ -258,7 +258,7 @@ spec:
         helm.sh/chart: keelson-operator-0.2.0
       annotations:
         # A change of its configuration starts it anew.
-        checksum/config: b5e10edc6c84631d9f07773320fd173d35b1fca4f658cab6627e2a9be890f140
+        checksum/config: 16eb3d58e7197bcf6ea69af441728909e2b808677450b7d768b3f016784ed35e
         example.com/team: platform
     spec:
       serviceAccountName: keelson-operator

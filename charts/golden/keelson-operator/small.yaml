@@ -177,7 +177,7 @@ spec:
         helm.sh/chart: keelson-operator-0.2.0
       annotations:
         # A change of its configuration starts it anew.
-        checksum/config: 6be235d5cd24fdc8baccc9dd39e2f53c682bdb5740a08b89837983d3543e5bf7
+        checksum/config: 0cc10647f6c08215932e334cc2b84b041396b42bf28caaa3190ca93e01810a51
     spec:
       serviceAccountName: keelson-operator
       securityContext:
