@@ -8,7 +8,7 @@ use std::io::Cursor;
 use bytes::Bytes;
 use zstd::zstd_safe::{CCtx, DCtx};
 
-use super::dictionary::{CONTENT_BYTES_MAX, Dictionary};
+use super::dictionary::Dictionary;
 use super::tables::{BUDGET, Budget};
 
 /// zstd's compression level.
@@ -21,49 +21,10 @@ const PROBES: usize = 64;
 /// Minimum distinct bytes among the probes for a value to count as random. Among 64 random bytes 57 are
 /// distinct on average, with a standard deviation of 2.3. Text and base64 have about 40 at most.
 const RANDOM_DISTINCT_MIN: u32 = 49;
-/// Maximum length of a value that is decompressed in a [`Window`], bytes. A longer one mostly refers to itself.
-const WINDOW_VALUE_BYTES_MAX: usize = 32 << 10;
-/// Bytes of dictionaries that are copied into a [`Window`] at most, per byte that is decompressed. It bounds the
-/// cost when values alternate between dictionaries.
-const COPIED_PER_BYTE_MAX: usize = 16;
 
 thread_local! {
     static COMPRESSION: RefCell<CCtx<'static>> = RefCell::new(CCtx::create());
-    static DECOMPRESSION: RefCell<(DCtx<'static>, Window)> = RefCell::default();
-}
-
-/// A copy of one dictionary, with room for a value right after it.
-///
-/// zstd copies a match inline only if it is in the same buffer as the output, and otherwise calls `memmove`. So
-/// decompressing here and copying the value takes a quarter less time than decompressing it into its place.
-#[derive(Default)]
-struct Window {
-    /// The dictionary's content. Keeps the buffer alive, so that its address identifies the dictionary.
-    content: Bytes,
-    buffer: Vec<u8>,
-    /// Bytes of the values with other dictionaries since `content` was copied.
-    missed_bytes: usize,
-}
-
-impl Window {
-    /// The copy of `dictionary`, and room for at least `len` bytes after it; `None` if that would not pay.
-    fn split(&mut self, dictionary: &Dictionary, len: usize) -> Option<(&mut [u8], &mut [u8])> {
-        let content = dictionary.content();
-        // A dictionary of zstd's trainer has entropy tables, which would be decoded for each value.
-        if len > WINDOW_VALUE_BYTES_MAX || dictionary.may_quote_values() {
-            return None;
-        }
-        if !std::ptr::eq(&self.content[..], &content[..]) {
-            self.missed_bytes += len;
-            if self.missed_bytes * COPIED_PER_BYTE_MAX < content.len() {
-                return None;
-            }
-            self.buffer.resize(CONTENT_BYTES_MAX + WINDOW_VALUE_BYTES_MAX, 0);
-            self.buffer[..content.len()].copy_from_slice(content);
-            (self.content, self.missed_bytes) = (content.clone(), 0);
-        }
-        Some(self.buffer.split_at_mut(content.len()))
-    }
+    static DECOMPRESSION: RefCell<DCtx<'static>> = RefCell::default();
 }
 
 /// Whether `value` is probably encrypted or compressed already. It must have at least [`VALUE_BYTES_MIN`]
@@ -118,12 +79,7 @@ pub(super) fn decompress_onto(
 ) -> Option<()> {
     let start = out.len();
     out.reserve(len);
-    let written = DECOMPRESSION.with_borrow_mut(|(context, window)| {
-        if let Some((content, room)) = dictionary.and_then(|dictionary| window.split(dictionary, len)) {
-            let written = context.decompress_using_dict(room, frame, content);
-            out.extend_from_slice(&room[..len]);
-            return written;
-        }
+    let written = DECOMPRESSION.with_borrow_mut(|context| {
         let mut end = Cursor::new(&mut *out);
         end.set_position(start as u64);
         match dictionary {

@@ -19,8 +19,10 @@ use crate::encoding::fields::{Fields, Reason};
 /// Maximum size of a zstd dictionary, bytes.
 pub(super) const CONTENT_BYTES_MAX: usize = 32 << 10;
 
-/// The first bytes of a dictionary that zstd has trained, as it did up to release 0.1.6.
+/// The first bytes of a zstd dictionary with entropy tables. zstd's ID of the dictionary follows.
 const ZSTD_MAGIC: [u8; 4] = 0xec30_a437_u32.to_le_bytes();
+/// zstd's ID of every dictionary that has only common text. zstd's trainer, which releases up to 0.1.6 used, assigns IDs from 32,768.
+pub(super) const COMMON_TEXT_ID: u32 = 1;
 
 /// Identifies a dictionary within a store or a cluster. IDs start at 1; 0 means no dictionary.
 pub type DictionaryId = u32;
@@ -135,7 +137,7 @@ impl Dictionary {
 
 /// Whether zstd has trained the dictionary `content`, and so copied parts of single values into it.
 pub(super) fn may_quote_values(content: &[u8]) -> bool {
-    content.starts_with(&ZSTD_MAGIC)
+    content.strip_prefix(&ZSTD_MAGIC).is_some_and(|rest| !rest.starts_with(&COMMON_TEXT_ID.to_le_bytes()))
 }
 
 impl std::fmt::Debug for Dictionary {

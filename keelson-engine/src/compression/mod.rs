@@ -9,7 +9,7 @@
 //! 1. `options` selects the values to compress, and `prefix` decides which keys share a dictionary.
 //! 2. `dictionary` defines a dictionary and its encoding, and `codec` wraps zstd.
 //! 3. `training` samples recent values, and trains a dictionary from the text that they have in `common`.
-//!    `sampler` keeps the samples of all prefixes within one limit.
+//!    `entropy` adds zstd's tables to that text. `sampler` keeps the samples of all prefixes within one limit.
 //! 4. `compressor` compresses new values, also ahead of their writes (`prepared`), and `registry` holds the
 //!    dictionaries that reads need.
 //! 5. `stored` defines a value that has been read but not yet decompressed.
@@ -29,6 +29,7 @@ mod codec;
 mod common;
 mod compressor;
 mod dictionary;
+mod entropy;
 #[cfg(test)]
 pub(crate) mod examples;
 mod options;

@@ -14,7 +14,8 @@ use bytes::Bytes;
 
 use super::codec::compress;
 use super::common;
-use super::dictionary::{CONTENT_BYTES_MAX, Dictionary, DictionaryId};
+use super::dictionary::{Dictionary, DictionaryId};
+use super::entropy::{TEXT_BYTES_MAX, with_tables};
 use super::prefix::{PREFIX_BYTES_MAX, directories};
 use crate::batch::Malformed;
 
@@ -146,7 +147,8 @@ impl Samples {
         for (key, value) in self.iter().take(older) {
             by_owner.entry(key[prefix.len()..].split(|byte| *byte == b'/').next()).or_default().push(value);
         }
-        let content = common::content(&Vec::from_iter(by_owner.into_values()), CONTENT_BYTES_MAX).into();
+        let text = common::content(&Vec::from_iter(by_owner.into_values()), TEXT_BYTES_MAX);
+        let content = with_tables(&text)?.into();
         let supersedes = current.filter(|current| *current.prefix() == prefix).map(Dictionary::id);
         let trained = Trained { prefix, supersedes, exclusions, content };
 
