@@ -15,6 +15,7 @@ use crate::common::hosts::Hosts;
 use crate::common::kv::{deletion, put_leased, range};
 use crate::common::program::{Lines, Running, outcome, port};
 use crate::common::scrape::metric;
+use crate::common::surroundings::with_limits;
 use crate::common::{connect, eventually, local, paths, soon};
 use crate::encrypted_backups::{contains, keygen};
 
@@ -236,6 +237,34 @@ async fn a_follower_takes_a_backup_when_it_has_fallen_too_far_behind_or_files_va
     increments(&hosts).into_iter().for_each(|path| std::fs::remove_file(path).unwrap());
     log.find("an increment has vanished");
     until_stored(&hosts, revision).await;
+}
+
+#[tokio::test]
+async fn a_backup_that_does_not_fit_leaves_its_room_to_the_increments() {
+    let hosts = Hosts::new("--value-compression=false").found(1);
+    let command = hosts.keelson(&format!("backup --follow --to bk --endpoints {}", hosts.client_url(0)));
+    // No file can exceed 256 KiB: each increment fits, but not the segment that has them all.
+    let (_follower, log) = Running::begin(
+        with_limits(&command, "trap '' XFSZ && ulimit -f 512")
+            .current_dir(hosts.root())
+            .stdout(Stdio::null()),
+    );
+    until_listed(&hosts, "the follower", |it| it["follower"]["current"] == true).await;
+    for _ in 0..2 {
+        until_stored(&hosts, hosts.put(0, "k", &"v".repeat(150_000)).await).await;
+    }
+    let location = hosts.root().join("bk");
+    let unlisted = location.join("0badcafe-00000012.tab");
+    std::fs::write(&unlisted, "copied before the failure").unwrap();
+    // This makes a backup due.
+    std::fs::remove_file(location.join("follower.backup")).unwrap();
+    log.find("File too large");
+    let summary = until_stored(&hosts, hosts.put(0, "k", "after the failure").await).await;
+    assert_eq!(summary["backups"].as_array().unwrap().len(), 1);
+    assert!(!unlisted.exists());
+    let is_partial = |path: &std::path::PathBuf| path.extension().is_some_and(|it| it == "part");
+    eventually("no partial file", async || (!paths(&location).iter().any(is_partial)).then_some(())).await;
+    assert_eq!(restored(&hosts, "").get(0, "k").await.unwrap(), "after the failure");
 }
 
 #[tokio::test]

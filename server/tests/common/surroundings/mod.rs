@@ -14,8 +14,13 @@ pub use {proxy::Proxy, slow_syncs::SlowSyncs};
 /// A command made by [`super::program::keelson`], with its arguments and variables, that can have at most
 /// `limit` files open. It is the hard limit, so the member cannot raise it.
 pub fn with_open_files(command: &Command, limit: u32) -> Command {
+    with_limits(command, &format!("ulimit -n {limit}"))
+}
+
+/// Such a command, which runs after the shell commands in `limits`.
+pub fn with_limits(command: &Command, limits: &str) -> Command {
     let mut limited = Command::new("sh");
-    limited.arg("-c").arg(format!(r#"ulimit -n {limit} && exec "$0" "$@""#));
+    limited.arg("-c").arg(format!(r#"{limits} && exec "$0" "$@""#));
     limited.arg(command.get_program()).args(command.get_args());
     limited.env_clear().envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
     limited.stdin(Stdio::null()).stderr(Stdio::piped());

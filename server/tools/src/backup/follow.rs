@@ -109,6 +109,7 @@ pub(crate) fn follow(mut options: FollowOptions<'_>, save: &mut Save<'_>) -> Str
     let mut schedule = Schedule::new(options.backup_interval);
     let (mut last_warning, mut has_waited) = (String::new(), false);
     loop {
+        let opened = Instant::now();
         let (reason, is_fatal) = match Catalogue::open(options.location) {
             Ok(catalogue) => (run(catalogue, &options, &metrics, &mut schedule, save), !schedule.has_saved),
             Err(error) if error.is_locked() => {
@@ -131,7 +132,8 @@ pub(crate) fn follow(mut options: FollowOptions<'_>, save: &mut Save<'_>) -> Str
             ));
         }
         last_warning = reason;
-        std::thread::sleep(INTERVAL);
+        // Meanwhile the location is neither locked nor followed.
+        std::thread::sleep(INTERVAL.saturating_sub(opened.elapsed()));
     }
 }
 
@@ -144,7 +146,7 @@ fn run(
     save: &mut Save<'_>,
 ) -> String {
     let prepared = catalogue.check_kind(options.recipients.is_some());
-    if let Err(error) = prepared.and_then(|()| catalogue.remove_partial_increments()) {
+    if let Err(error) = prepared.and_then(|()| catalogue.remove_leftovers()) {
         return error.to_string();
     }
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {

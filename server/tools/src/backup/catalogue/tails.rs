@@ -17,7 +17,7 @@ use raft::{Clocks, LogPosition};
 use sorted::DynSort as _;
 
 use super::super::entry::{Backup, LogStart};
-use super::super::names::{FOLLOWER, PART};
+use super::super::names::{FOLLOWER, PART, is_removable};
 use super::super::storage::{Storage, Upload, corrupt};
 use super::super::{BackupError, Result};
 use super::{Catalogue, Increment};
@@ -257,8 +257,13 @@ impl Catalogue {
         Ok(())
     }
 
-    /// Removes the increments that an interrupted follower has left incomplete.
-    pub(in super::super) fn remove_partial_increments(&self) -> Result<()> {
+    /// Removes the increments that an interrupted follower has left incomplete. In a directory that has a backup, also
+    /// removes the files of a failed one: they may have filled the disk, and increments need that room more.
+    /// Call it only on a catalogue that was just read, since a failed change can leave entries that it does not know.
+    pub(in super::super) fn remove_leftovers(&self) -> Result<()> {
+        if self.storage.is_local() && !self.backups.is_empty() {
+            self.remove_unknown(is_removable)?;
+        }
         let names = self.names()?;
         let partial = names.iter().filter_map(|name| name.strip_suffix(PART));
         partial
