@@ -81,10 +81,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         let [term, ranges, keys, txns, waiting] = numbers.map(|number| number.to_string());
         [status.group.to_string(), leader, term, voters, ranges, keys, txns, waiting]
     });
-    Ok(table(
-        ["GROUP", "LEADER", "TERM", "VOTERS", "RANGES", "KEYS", "TRANSACTIONS", "WITHOUT REVISION"],
-        rows,
-    ))
+    Ok(table(["GROUP", "LEADER", "TERM", "VOTERS", "RANGES", "KEYS", "REVISIONS", "WITHOUT REVISION"], rows))
 }
 
 fn ask(Flags { change, store, .. }: &Flags) -> Result<Vec<GroupStatus>, Failure> {
