@@ -180,6 +180,7 @@ scenario_restore() {
   write
   wait_until is_followed
   up
+  ready_pods 3
 
   say "a schedule replaces the follower"
   upgrade backup.schedule=@daily
