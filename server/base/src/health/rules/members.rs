@@ -135,7 +135,7 @@ pub(super) fn conditions(cluster: &Cluster) -> Vec<Finding> {
                 return None;
             }
             Condition::NoLeader => {
-                let advice = "Check its connections to the other members.";
+                let advice = "Check its connections to the other members, and their logs for rejected ones.";
                 (Critical, "member-without-leader", advice, "troubleshooting.md#leadership-and-peers")
             }
             Condition::Lagging(_) => {
