@@ -227,7 +227,7 @@ impl Hub {
 
     fn remove_from(&self, inner: &mut Inner, stream: u64, id: i64) -> bool {
         let Some(state) = inner.streams.get_mut(&stream) else { return false };
-        let Some(watcher) = state.watchers.remove(&id) else { return false };
+        let Some(watcher) = state.remove(id) else { return false };
         state.future_starts.remove(&(watcher.start, id));
         let was_lagging = state.lagging.remove(&id);
         if was_lagging {

@@ -30,6 +30,8 @@ use crate::types::{Budget, Held};
 /// Maximum bytes of changes queued for a stream, unless they came in a burst. A watcher that would exceed it
 /// lags instead. The changes are shared, so this bounds the memory of the queue's items.
 const QUEUE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Maximum number of a stream's `ended_ids`. It keeps the lowest, which would be assigned first.
+const ENDED_IDS_MAX: usize = 1024;
 
 /// The queue limit for a burst, and for a merged stream, which receives its changes a round at a time. The
 /// writes that three API servers have in flight exceed [`QUEUE_BYTES_MAX`], and a lagging watcher's shard would
@@ -178,7 +180,10 @@ pub(super) struct StreamState {
     pub(super) changed: Arc<Notify>,
     queue: VecDeque<Queued>,
     pub(super) queued_bytes: usize,
-    pub(super) next_id: i64,
+    next_id: i64,
+    /// IDs that the client chose for watches which have ended without its cancel request. That may be on its way,
+    /// and would end another watch that was assigned the ID.
+    pub(super) ended_ids: BTreeSet<i64>,
     /// A progress notification is due once all events up to this revision are queued.
     pub(super) progress_at: Option<i64>,
     /// The highest revision in the header of a response that was queued, cancellations aside.
@@ -201,11 +206,31 @@ impl StreamState {
             queue: VecDeque::new(),
             queued_bytes: 0,
             next_id: 0,
+            ended_ids: BTreeSet::new(),
             progress_at: None,
             highest: 0,
             read_upto: 0,
             merged: None,
         }
+    }
+
+    /// The ID for a watch whose client has chosen none.
+    pub(super) fn assign_id(&mut self) -> i64 {
+        while self.ended_ids.remove(&self.next_id) || self.watchers.contains_key(&self.next_id) {
+            self.next_id += 1;
+        }
+        self.next_id += 1;
+        self.next_id - 1
+    }
+
+    /// Removes a watcher. Its ID is not assigned until the client cancels it.
+    pub(super) fn remove(&mut self, watch_id: i64) -> Option<Watcher> {
+        let watcher = self.watchers.remove(&watch_id)?;
+        if watch_id >= self.next_id && self.ended_ids.insert(watch_id) && self.ended_ids.len() > ENDED_IDS_MAX
+        {
+            self.ended_ids.pop_last();
+        }
+        Some(watcher)
     }
 
     /// Moves a watcher's cursor past `revision`.

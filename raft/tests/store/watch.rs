@@ -272,6 +272,25 @@ async fn previous_pairs_and_filters() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_late_cancel_of_a_compacted_watch_ends_no_other() {
+    let server = Server::open(&MemoryDisk::new()).await;
+    server.put("a", "1").await;
+    server.store.compact(server.put("a", "2").await).await.expect("compacted");
+    let mut stream = server.store.watch_stream();
+    for watch_id in [1, 2] {
+        stream.create(WatchCreate { watch_id, ..watch("a", "", 1) });
+        assert!(next(&mut stream).await.created && next(&mut stream).await.canceled);
+    }
+    stream.cancel(2);
+    for assigned in [0, 2, 3] {
+        stream.create(watch("a", "", 0));
+        assert_eq!(next(&mut stream).await.watch_id, assigned);
+    }
+    stream.cancel(1);
+    silent(&mut stream).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_watch_that_a_compaction_ends_is_promised_nothing_before() {
     let server = Server::open(&MemoryDisk::new()).await;
     let mut stream = watching(&server.store, WatchCreate { prev_kv: true, ..watch("a", "", 0) }).await;

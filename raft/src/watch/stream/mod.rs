@@ -170,14 +170,7 @@ impl WatchStream {
         let mut inner = self.hub.lock();
         let position = inner.position;
         let state = inner.streams.get_mut(&self.id).expect("an open stream");
-        let mut watch_id = create.watch_id;
-        if watch_id == 0 {
-            while state.watchers.contains_key(&state.next_id) {
-                state.next_id += 1;
-            }
-            watch_id = state.next_id;
-            state.next_id += 1;
-        }
+        let watch_id = if create.watch_id == 0 { state.assign_id() } else { create.watch_id };
         let next = match create.start_revision {
             0 => revision + 1,
             // An empty store has no events, and before its first election no log to read them from.
@@ -220,6 +213,7 @@ impl WatchStream {
     /// Cancels a watch. An unknown ID is ignored.
     pub fn cancel(&mut self, watch_id: i64) {
         self.end(WatchAnswer { watch_id, ..WatchAnswer::default() });
+        self.hub.lock().streams.get_mut(&self.id).expect("an open stream").ended_ids.remove(&watch_id);
     }
 
     /// Removes the watcher that `answer` names, if it exists, and queues `answer` as its cancellation.
