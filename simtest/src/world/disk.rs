@@ -384,16 +384,14 @@ impl Machine {
     }
 
     /// Restores a flipped byte, unless it was overwritten. The member may already have repaired some
-    /// neighbouring bytes. The machine must be off, with nothing unsynced.
+    /// neighbouring bytes, or moved the end of the file. The machine must be off, with nothing unsynced.
     pub(super) fn mend(&self, rot: &Rot) {
         self.control.lock().rotten.remove(&(rot.file.clone(), rot.offset));
         let Some(bytes) = self.memory.file_bytes(&rot.file) else { return };
         let found = around(&bytes, rot.offset);
         let mut places = found.iter().zip(rot.before.iter().zip(&rot.after));
-        if found.len() == rot.before.len()
-            && places.all(|(found, (before, after))| found == before || found == after)
-        {
-            let at = rot.offset.min(AROUND) as usize;
+        let at = rot.offset.min(AROUND) as usize;
+        if at < found.len() && places.all(|(found, (before, after))| found == before || found == after) {
             let wrong = found[at] ^ rot.before[at];
             (0..8)
                 .filter(|bit| wrong & (1 << bit) != 0)
@@ -668,10 +666,29 @@ mod tests {
     use super::*;
     use crate::world::Delays;
 
+    fn machine(seed: u64) -> Machine {
+        let (trace, delays) = (Trace::new(None), Delays { min_ms: 1, max_ms: 1, lost_one_in: 0 });
+        Machine::new(Network::new(Dice::new(seed), delays, trace.clone()), 1, trace)
+    }
+
+    #[test]
+    fn a_flip_is_undone_after_its_file_has_grown_or_shrunk() {
+        for len in [80, 90, 91, 100, 101, 200] {
+            let machine = machine(1);
+            machine.memory.put_file("MANIFEST", vec![1; 100]);
+            let rots = machine.rot_in(vec![("MANIFEST".to_owned(), 90, 91)], 1, &mut Dice::new(1));
+            let mut bytes = machine.memory.file_bytes("MANIFEST").unwrap();
+            assert_ne!(bytes[90], 1);
+            bytes.resize(len, 1);
+            machine.memory.put_file("MANIFEST", bytes);
+            machine.mend(&rots[0]);
+            assert_eq!(machine.memory.file_bytes("MANIFEST").unwrap(), vec![1; len]);
+        }
+    }
+
     /// Whether the power cut of `seed` tears an unsynced frame of `len` bytes.
     fn tears(len: usize, seed: u64) -> bool {
-        let (trace, delays) = (Trace::new(None), Delays { min_ms: 1, max_ms: 1, lost_one_in: 0 });
-        let mut machine = Machine::new(Network::new(Dice::new(seed), delays, trace.clone()), 1, trace);
+        let mut machine = machine(seed);
         machine.memory.put_file("1.seg", vec![0; 4096]);
         machine.mount().open("1.seg").unwrap().write_at(0, &[IoSlice::new(&vec![1; len])]).unwrap();
         machine.unmount();
