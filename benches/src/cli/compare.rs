@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::positive;
-use crate::client::Failure;
+use crate::client::{Failure, tls};
 use crate::compare::cases::{self, Group};
-use crate::compare::conditions::{Conditions, certificates};
+use crate::compare::conditions::Conditions;
 use crate::compare::resume::Backlog;
 use crate::compare::runner::{self, Options, Program};
 use crate::compare::samples::Comparison;
@@ -169,7 +169,7 @@ pub(super) async fn compare(args: &CompareArgs) -> Result<bool, Failure> {
         conditions: args.conditions,
     };
     if args.conditions.tls {
-        certificates::install(&options.directory)?;
+        tls::install(&options.directory)?;
     }
     let keep = |comparison: &Comparison| write(&args.out, &args.name, comparison, &groups).map(drop);
     if args.cold {

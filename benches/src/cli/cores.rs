@@ -5,8 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, value_parser};
 
-use crate::client::Failure;
-use crate::compare::conditions::certificates;
+use crate::client::{Failure, tls};
 use crate::compare::cores::loads::{CALLS, Load};
 use crate::compare::cores::{self, Contender, page};
 use crate::compare::machine::Machine;
@@ -75,7 +74,7 @@ fn named_binary(text: &str) -> Result<(String, PathBuf), String> {
 pub(super) async fn cores(args: &CoresArgs) -> Result<bool, Failure> {
     let (contenders, machine) = (contenders(args)?, Machine::this());
     fs::create_dir_all(&args.directory)?;
-    certificates::install(&args.directory)?;
+    tls::install(&args.directory)?;
     let (mut samples, mut text) = (Vec::new(), String::new());
     for round in 1..=args.rounds {
         samples.extend(cores::round(args, &contenders, round).await?);

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use clap::{Args, value_parser};
 
 use super::positive;
-use crate::client::Failure;
-use crate::compare::conditions::{Conditions, certificates};
+use crate::client::{Failure, tls};
+use crate::compare::conditions::Conditions;
 use crate::compare::runner::{Options, Program};
 use crate::compare::transfers;
 use crate::files;
@@ -54,7 +54,7 @@ pub(super) async fn transfers(args: &TransfersArgs) -> Result<bool, Failure> {
         ..Options::default()
     };
     if args.conditions.tls {
-        certificates::install(&options.directory)?;
+        tls::install(&options.directory)?;
     }
     let (table, is_clean) = transfers::run(&options).await?;
     println!("{table}");

@@ -18,6 +18,14 @@ pub(crate) enum Failure {
     Usage(String),
 }
 
+impl Failure {
+    /// For an error in starting a server, which the user's options have caused.
+    pub(crate) fn usage(error: std::io::Error) -> Failure {
+        let is_taken = error.kind() == std::io::ErrorKind::AddrInUse;
+        Failure::Usage(format!("{error}{}", if is_taken { "; choose others with --port" } else { "" }))
+    }
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

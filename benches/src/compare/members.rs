@@ -2,21 +2,18 @@
 //!
 //! Loads go to the leader, of either side, or to all members starting with the leader.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tokio::net::TcpListener;
-use tokio::task::JoinSet;
+use testbed::{Cluster, Launch, Member, Process, Proxy, certificates};
 
-use super::conditions::{Conditions, certificates, proxy, syncs};
-use super::runner::Options;
+use super::runner::{self, Options};
 use super::samples::Side;
-use crate::client::{Connection, Endpoint, Failure};
-use crate::launch::{MemberFlags, Process, initial_cluster, shell_line};
+use crate::client::{Connection, Endpoint, Failure, head_revision};
 use crate::load::process::Processes;
 
 /// How long a server may take to start.
-const READY_PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The quota unless a case sets one: more than any case writes. By default etcd would stop at 2 GiB.
 const QUOTA_BYTES: u64 = 64 << 30;
@@ -24,11 +21,23 @@ const QUOTA_BYTES: u64 = 64 << 30;
 const POLL: Duration = Duration::from_millis(50);
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// All members of one side, running.
-pub(super) struct Members {
-    /// With their ports.
-    servers: Vec<(u16, Process)>,
-    conditions: Conditions,
+/// The members of a cluster, as its clients see them. Dropping it kills them.
+pub(crate) struct Members {
+    pub(crate) cluster: Cluster,
+    is_secure: bool,
+    /// Whether loads go to all members.
+    spreads_load: bool,
+}
+
+/// A directory that is removed on drop.
+pub(crate) struct Scratch(pub(crate) PathBuf);
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if let Err(failure) = runner::remove(&self.0) {
+            eprintln!("keelson-load: cannot remove `{}`: {failure}", self.0.display());
+        }
+    }
 }
 
 /// Where a member on this machine serves its clients without TLS.
@@ -36,30 +45,14 @@ pub(crate) fn endpoint(port: u16) -> Endpoint {
     loopback(&[port], false)
 }
 
-pub(crate) fn loopback(ports: &[u16], is_secure: bool) -> Endpoint {
+fn loopback(ports: &[u16], is_secure: bool) -> Endpoint {
     Endpoint::new(ports.iter().map(|port| format!("127.0.0.1:{port}")).collect(), is_secure)
 }
 
-/// The flags that place the member with the client port `port` in a cluster of the members with `ports`. It
-/// listens for peers at the next port, and they connect to `advertised(port)`.
-pub(crate) fn placement_flags(
-    port: u16,
-    ports: impl Iterator<Item = u16>,
-    advertised: impl Fn(u16) -> u16,
-    directory: &Path,
-    is_secure: bool,
-) -> Vec<String> {
-    let (name, url) = (|port| format!("at-{port}"), |port| loopback(&[port], is_secure).to_string());
-    let member = MemberFlags {
-        name: &name(port),
-        data_directory: &directory.join(name(port)),
-        client_url: url(port),
-        listen_peer_url: url(port + 1),
-        peer_url: url(advertised(port)),
-    };
-    let mut flags = member.to_vec();
-    flags.push(initial_cluster(ports.map(|port| (name(port), url(advertised(port))))));
-    flags
+/// The member with this client port, and its data below `directory`. It listens for peers at the next port.
+pub(crate) fn member_at(port: u16, directory: &Path) -> Member {
+    let name = format!("at-{port}");
+    Member::new(&name, directory.join(&name), port, port + 1)
 }
 
 impl Options {
@@ -89,77 +82,71 @@ impl Options {
     ///
     /// # Errors
     /// [`Failure::Usage`] if a port is taken.
-    pub(super) async fn start_proxies(&self, sides: &[Side]) -> Result<JoinSet<()>, Failure> {
-        let (mut proxies, round_trip) =
-            (JoinSet::new(), Duration::from_millis(self.conditions.peer_round_trip_ms.into()));
+    pub(super) fn start_proxies(&self, sides: &[Side]) -> Result<Vec<Proxy>, Failure> {
+        let mut proxies = Vec::new();
         for port in sides.iter().flat_map(|side| self.ports(*side)) {
             let Some(front) = self.proxy_port(port) else { continue };
-            let taken = |error| {
-                Failure::Usage(format!("cannot listen on port {front}: {error}; choose another --port"))
-            };
-            let listener = TcpListener::bind(("127.0.0.1", front)).await.map_err(taken)?;
-            proxies.spawn(proxy::serve(listener, port + 1, move || round_trip));
+            let proxy = Proxy::start(front, port + 1).map_err(Failure::usage)?;
+            proxy.set_latency(Duration::from_millis(self.conditions.peer_round_trip_ms.into()) / 2);
+            proxies.push(proxy);
         }
         Ok(proxies)
     }
 
-    /// The shell command that starts a member.
-    pub(super) fn command(&self, side: Side, port: u16) -> String {
-        let program = self.program(side);
-        let advertised = |port| self.proxy_port(port).unwrap_or(port + 1);
-        let mut words = vec![program.binary.display().to_string()];
-        words.extend(placement_flags(
-            port,
-            self.ports(side),
-            advertised,
-            &self.data(side),
-            self.conditions.tls,
-        ));
-        words.extend([
-            format!("--quota-backend-bytes={}", self.quota_bytes.unwrap_or(QUOTA_BYTES)),
-            "--log-level=error".to_owned(),
-        ]);
-        if self.conditions.tls {
-            words.extend(certificates::flags(&self.directory));
-            words.push(format!("--listen-metrics-urls={}", endpoint(self.metrics_port(port))));
+    /// How to start the members of one side.
+    pub(super) fn launch(&self, side: Side) -> Launch {
+        let (program, has_tls) = (self.program(side), self.conditions.tls);
+        let member = |port| {
+            let quota_bytes = self.quota_bytes.unwrap_or(QUOTA_BYTES);
+            let mut flags =
+                vec![format!("--quota-backend-bytes={quota_bytes}"), "--log-level=error".to_owned()];
+            if has_tls {
+                flags.extend(certificates::flags(&self.directory));
+                flags.push(format!("--listen-metrics-urls={}", endpoint(self.metrics_port(port))));
+            }
+            flags.extend_from_slice(&program.flags);
+            let member = member_at(port, &self.data(side)).with_tls(has_tls);
+            (Member { proxy_port: self.proxy_port(port), ..member }, flags)
+        };
+        Launch {
+            program: vec![program.binary.display().to_string()],
+            members: self.ports(side).map(member).collect(),
+            logs: self.directory.join(format!("{}-logs", side.name())),
+            sync_delay: Duration::from_millis(self.conditions.sync_delay_ms.into()),
         }
-        words.extend(program.flags.iter().cloned());
-        shell_line(&words)
-    }
-
-    fn spawn(&self, side: Side, command: &str) -> Result<Process, Failure> {
-        syncs::delayed(self.conditions.sync_delay(), || Process::start_shell(command, &self.log(side)))
     }
 }
 
 impl Members {
-    /// Starts all of them on their directories, and waits until each answers.
-    ///
-    /// # Errors
-    /// [`Failure`] with the end of a member's log if it does not.
+    /// As [`Members::launch`], for one side of a comparison.
     pub(super) async fn start(options: &Options, side: Side) -> Result<Members, Failure> {
-        Members::start_with(options, side, |port| options.command(side, port)).await
+        let members = Members::launch(options.launch(side), READY_TIMEOUT).await?;
+        Ok(Members { spreads_load: options.conditions.all_members, ..members })
     }
 
-    /// As [`Members::start`], with the shell command that `command` returns for each client port.
-    pub(super) async fn start_with(
-        options: &Options,
-        side: Side,
-        command: impl Fn(u16) -> String + Sync,
-    ) -> Result<Members, Failure> {
-        std::fs::create_dir_all(options.data(side))?;
-        let conditions = options.conditions;
-        let start = |port| Ok((port, options.spawn(side, &command(port))?));
-        let mut servers = options.ports(side).map(start).collect::<Result<Vec<_>, Failure>>()?;
-        for (port, server) in &mut servers {
-            server.ready(&loopback(&[*port], conditions.tls), READY_PATIENCE).await?;
+    /// Starts all members on their directories, and waits until each serves a linearizable read.
+    ///
+    /// # Errors
+    /// [`Failure::Usage`] if a port is taken or the binary does not run, [`Failure::Transport`] with the end
+    /// of its log if a member exits or takes longer than `timeout`.
+    pub(crate) async fn launch(launch: Launch, timeout: Duration) -> Result<Members, Failure> {
+        let is_secure = launch.members.iter().any(|(member, _)| member.client_scheme == "https");
+        let cluster = launch.start().map_err(Failure::usage)?;
+        let mut members = Members { cluster, is_secure, spreads_load: false };
+        for n in 0..members.cluster.processes.len() {
+            members.ready(n, timeout).await?;
         }
-        Ok(Members { servers, conditions })
+        Ok(members)
     }
 
     /// The member with this client port.
-    pub(super) fn endpoint(&self, port: u16) -> Endpoint {
-        loopback(&[port], self.conditions.tls)
+    pub(crate) fn endpoint(&self, port: u16) -> Endpoint {
+        loopback(&[port], self.is_secure)
+    }
+
+    /// An endpoint whose connections go to the members in turn.
+    pub(crate) fn all(&self) -> Endpoint {
+        loopback(&Vec::from_iter(self.ports()), self.is_secure)
     }
 
     /// Where loads go.
@@ -169,17 +156,17 @@ impl Members {
     pub(super) async fn load_endpoint(&self) -> Result<Endpoint, Failure> {
         let leader = self.leader().await?;
         let mut ports = vec![leader];
-        ports.extend(self.ports().filter(|port| self.conditions.all_members && *port != leader));
-        Ok(loopback(&ports, self.conditions.tls))
+        ports.extend(self.ports().filter(|port| self.spreads_load && *port != leader));
+        Ok(loopback(&ports, self.is_secure))
     }
 
-    pub(super) fn processes(&self) -> Processes {
-        Processes(self.servers.iter().map(|(_, server)| server.pid()).collect())
+    pub(crate) fn processes(&self) -> Processes {
+        Processes(self.cluster.processes.iter().map(Process::pid).collect())
     }
 
     /// The client ports of all members.
-    pub(super) fn ports(&self) -> impl Iterator<Item = u16> + '_ {
-        self.servers.iter().map(|(port, _)| *port)
+    pub(crate) fn ports(&self) -> impl Iterator<Item = u16> + '_ {
+        self.cluster.members().map(|member| member.client_port)
     }
 
     /// The client port of the member that leads.
@@ -187,11 +174,11 @@ impl Members {
     /// # Errors
     /// [`Failure`] if a member does not answer, or none leads.
     pub(super) async fn leader(&self) -> Result<u16, Failure> {
-        for (port, _) in &self.servers {
-            let mut connection = Connection::open(&self.endpoint(*port)).await?;
+        for port in self.ports() {
+            let mut connection = Connection::open(&self.endpoint(port)).await?;
             let status = connection.status().await?;
             if status.header.is_some_and(|header| header.member_id == status.leader) {
-                return Ok(*port);
+                return Ok(port);
             }
         }
         Err(Failure::Transport("no member is the leader".to_owned()))
@@ -202,28 +189,30 @@ impl Members {
     /// # Errors
     /// As [`Members::leader`], and if none answers.
     pub(super) async fn lose_leader(&mut self) -> Result<(), Failure> {
-        let leader = self.leader().await?;
-        for (port, server) in &mut self.servers {
-            if *port == leader {
-                server.kill()?;
-            }
-        }
-        let (port, survivor) =
-            self.servers.iter_mut().find(|(port, _)| *port != leader).expect("it had others");
-        survivor.ready(&loopback(&[*port], self.conditions.tls), READY_PATIENCE).await?;
-        Ok(())
+        let leader = self.position(self.leader().await?);
+        self.cluster.processes[leader].kill();
+        self.ready(usize::from(leader == 0), READY_TIMEOUT).await
     }
 
     /// Kills the member with this client port with SIGKILL, starts it again, and waits until it serves a read.
-    pub(super) async fn restart(&mut self, options: &Options, side: Side, port: u16) -> Result<(), Failure> {
-        let (_, server) = self.servers.iter_mut().find(|(at, _)| *at == port).expect("a member's port");
-        server.kill()?;
-        *server = options.spawn(side, &options.command(side, port))?;
-        server.ready(&loopback(&[port], self.conditions.tls), READY_PATIENCE).await.map(drop)
+    pub(super) async fn restart(&mut self, port: u16) -> Result<(), Failure> {
+        let n = self.position(port);
+        self.cluster.restart(n)?;
+        self.ready(n, READY_TIMEOUT).await
     }
 
-    pub(super) fn kill(&mut self) -> Result<(), Failure> {
-        self.servers.iter_mut().try_for_each(|(_, server)| server.kill())
+    pub(super) fn kill(&mut self) {
+        self.cluster.processes.iter_mut().for_each(Process::kill);
+    }
+
+    fn position(&self, port: u16) -> usize {
+        self.ports().position(|at| at == port).expect("a member's port")
+    }
+
+    async fn ready(&mut self, n: usize, timeout: Duration) -> Result<(), Failure> {
+        let endpoint = self.endpoint(self.ports().nth(n).expect("a member"));
+        self.cluster.processes[n].ready(timeout, async || head_revision(&endpoint).await).await?;
+        Ok(())
     }
 }
 

@@ -19,8 +19,6 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::timeout;
 
 use super::members::{Members, TIMEOUT};
-use super::runner::Options;
-use super::samples::Side;
 use super::trial;
 use crate::client::stream::{self, Answers};
 use crate::client::wire::{self, WatchCreateRequest, path};
@@ -98,20 +96,14 @@ struct Watch {
 ///
 /// # Errors
 /// [`Failure`] if a request fails, or an event is missing, wrong or surplus.
-pub(super) async fn run(
-    options: &Options,
-    side: Side,
-    members: &mut Members,
-    watched: Watched,
-    backlog: Backlog,
-) -> Result<Value, Failure> {
+pub(super) async fn run(members: &mut Members, watched: Watched, backlog: Backlog) -> Result<Value, Failure> {
     let leader = members.leader().await?;
     let port = members.ports().find(|port| *port != leader).unwrap_or(leader);
     let (leader, endpoint) = (members.endpoint(leader), members.endpoint(port));
     let mut watches = write_history(&leader, watched, backlog).await?;
     let mut report = json!({});
     for is_alone in [true, false] {
-        members.restart(options, side, port).await?;
+        members.restart(port).await?;
         trial::idle(&[members.processes()]).await;
         let (started, mut running) = mpsc::unbounded_channel();
         let live = (!is_alone).then(|| spawn_live(endpoint.clone(), started));

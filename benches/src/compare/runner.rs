@@ -62,10 +62,6 @@ impl Options {
     pub(super) fn data(&self, side: Side) -> PathBuf {
         self.directory.join(side.name())
     }
-
-    pub(super) fn log(&self, side: Side) -> PathBuf {
-        self.directory.join(format!("{}.log", side.name()))
-    }
 }
 
 /// The `Keelson Version` line of a binary's `--version`, or else its first line.
@@ -113,7 +109,7 @@ async fn run_group(options: &Options, group: &Group, round: u32) -> Result<Vec<S
     if let Some(distance) = group.store.distance {
         distance.configure(options);
     }
-    let mut proxies = options.start_proxies(options.sides(group)).await?;
+    let _proxies = options.start_proxies(options.sides(group))?;
     for &side in options.sides(group) {
         remove(&options.data(side))?;
         servers.insert(side, started(options, side, group).await?);
@@ -145,10 +141,9 @@ async fn run_group(options: &Options, group: &Group, round: u32) -> Result<Vec<S
         }
     }
     for (side, mut members) in servers {
-        members.kill()?;
+        members.kill();
         remove(&options.data(side))?;
     }
-    proxies.shutdown().await;
     Ok(samples)
 }
 

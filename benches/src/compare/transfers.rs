@@ -51,7 +51,7 @@ pub(crate) async fn run(options: &Options) -> Result<(String, bool), Failure> {
                 let boundaries = format!("--raft-boundaries={}", transfer::BOUNDARIES);
                 options.keelson.flags.extend([format!("--raft-groups={groups}"), boundaries]);
             }
-            let mut proxies = options.start_proxies(&[side]).await?;
+            let _proxies = options.start_proxies(&[side])?;
             remove(&options.data(side))?;
             let mut members = Members::start(&options, side).await?;
             let duration = Duration::from_secs_f64(options.seconds);
@@ -81,8 +81,7 @@ pub(crate) async fn run(options: &Options) -> Result<(String, bool), Failure> {
                 row[column].push(rate);
             }
             transfer::check_sum(&mut connections[0], ACCOUNTS).await?;
-            members.kill()?;
-            proxies.shutdown().await;
+            members.kill();
             remove(&options.data(side))?;
         }
     }

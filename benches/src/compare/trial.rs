@@ -4,14 +4,15 @@
 #![allow(clippy::disallowed_methods, reason = "reports of real programs")]
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rand::Rng as _;
 use serde_json::{Value, json};
+use testbed::Process;
 
 use super::cases::{Case, Run};
 use super::distance;
@@ -23,9 +24,8 @@ use super::samples::Side;
 use super::upkeep::Upkeep;
 use crate::beside::background::space_is_back;
 use crate::client::wire::{CompactionRequest, frame, path};
-use crate::client::{Connection, Endpoint, Failure, head_revision};
+use crate::client::{Connection, Endpoint, Failure, head_revision, tls};
 use crate::clock;
-use crate::launch::Process;
 use crate::load::payload::slot_random;
 use crate::load::process::{Processes, device_written_bytes};
 
@@ -77,9 +77,12 @@ pub(super) async fn load(
     endpoint: &Endpoint,
 ) -> Result<Value, Failure> {
     let line = format!("{line} --json --endpoint {endpoint}");
-    let words = Vec::from_iter(line.split_whitespace().map(str::to_owned));
     let (report, complaint) = (directory.join(format!("{name}.json")), directory.join(format!("{name}.err")));
-    Process::start_load(&words, &report, &complaint)?.wait(GLANCE).await?;
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(line.split_whitespace()).envs(tls::environment()).stdin(Stdio::null());
+    Process::spawn(command.stdout(File::create(&report)?).stderr(File::create(&complaint)?))?
+        .wait(GLANCE)
+        .await;
     let said = |path: &Path| fs::read_to_string(path).unwrap_or_default();
     serde_json::from_str(&said(&report))
         .map_err(|_| Failure::Transport(format!("no report: {}", said(&complaint).trim())))
@@ -117,7 +120,7 @@ pub(super) async fn run(
     match &case.run {
         Run::Load(line) => loaded(options, members, line).await,
         Run::Cold(line) => {
-            members.kill()?;
+            members.kill();
             forget_files()?;
             *members = Members::start(options, side).await?;
             loaded(options, members, line).await
@@ -141,9 +144,7 @@ pub(super) async fn run(
             let others = Others::begin(Some(members.processes()));
             Ok((distance::run(options, members).await?, others.cores()))
         }
-        Run::Resume(watched, backlog) => {
-            Ok((resume::run(options, side, members, *watched, *backlog).await?, None))
-        }
+        Run::Resume(watched, backlog) => Ok((resume::run(members, *watched, *backlog).await?, None)),
         Run::Rest => {
             let (processes, others) = (members.processes(), Others::begin(Some(members.processes())));
             let before = processes.sample()?;
@@ -181,7 +182,7 @@ async fn loaded(options: &Options, members: &Members, line: &str) -> Result<(Val
 /// Kills the only member or the leader, and returns the milliseconds until a read succeeds again.
 async fn restart(options: &Options, side: Side, members: &mut Members) -> Result<f64, Failure> {
     if options.members == 1 {
-        members.kill()?;
+        members.kill();
         return timed_start(options, side, members).await;
     }
     let begun = clock::now();
@@ -211,7 +212,7 @@ async fn kills(
         if let Ok(ended) = tokio::time::timeout(moment, &mut load).await {
             return Err(Failure::Transport(format!("the load ended before the kill: {}", ended?)));
         }
-        members.kill()?;
+        members.kill();
         drop(load);
         times.push(timed_start(options, side, members).await?);
     }

@@ -15,7 +15,7 @@ use crate::cli::{StallsArgs, Topology};
 use crate::client::wire::{self, GroupStatus, OwnedRange, RequestOp, frame, path};
 use crate::client::{Connection, Failure, stream};
 use crate::load::payload::Keys;
-use crate::scale_out::cluster::{Cluster, Launch, boundaries};
+use crate::scale_out::cluster::{Cluster, boundaries};
 
 /// The prefix of the loaded keys. The keys of the unrelated puts sort before it.
 pub(super) const PREFIX: &str = "/k/";
@@ -60,17 +60,9 @@ impl Fixture {
             let starts = [&probe_keys[1..], &[PREFIX.to_owned()], &boundaries(&keys, owners)].concat();
             flags.extend([flag.to_owned(), format!("--raft-boundaries={}", starts.join(","))]);
         }
-        let launch = Launch {
-            parent: &args.directory,
-            port: args.port,
-            commands: vec![vec![keelson.display().to_string()]; members],
-            proxy_ports: Vec::new(),
-            flags,
-            user_flags: &args.keelson_flag,
-            quota_mib: QUOTA_MIB,
-            is_secure: false,
-        };
-        let cluster = Cluster::launch(keys, launch).await?;
+        flags.extend_from_slice(&args.keelson_flag);
+        let cluster =
+            Cluster::launch(keelson, &args.directory, args.port, members, QUOTA_MIB, &flags, keys).await?;
         let members = cluster.connect().await?;
         let mut fixture =
             Fixture { cluster, members, probe_keys: Vec::new(), parts: Vec::new(), revision: 0 };

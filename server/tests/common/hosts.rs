@@ -15,6 +15,7 @@ use engine::disk::{DirDisk, Disk};
 use server_base::config::{Invocation, load};
 use server_base::protocol::pb::etcdserverpb as pb;
 use server_base::settings::Settings;
+use testbed::{Member, initial_cluster};
 
 use super::kv::{range, try_put};
 use super::program::{Lines, READY, Running, keelson, port};
@@ -72,23 +73,19 @@ impl Hosts {
 
     /// A member's directory and listeners, and the shared flags: neither its name nor its cluster.
     pub fn local_flags(&self, n: usize) -> String {
-        let (client, peer, shared) = (self.client_url(n), self.peer_url(n), &self.shared_flags);
-        format!(
-            "--data-dir=m{n} --listen-client-urls={client} --advertise-client-urls={client} \
-             --listen-peer-urls={peer} {shared}"
-        )
+        format!("{} {}", self.member(n).local_flags().join(" "), self.shared_flags)
     }
 
     /// The flag that lists `members`, in this order.
     pub fn initial_cluster(&self, members: &[usize]) -> String {
-        let pairs: Vec<_> = members.iter().map(|n| format!("m{n}={}", self.peer_url(*n))).collect();
-        if pairs.is_empty() { String::new() } else { format!("--initial-cluster={}", pairs.join(",")) }
+        let members = Vec::from_iter(members.iter().map(|n| self.member(*n)));
+        if members.is_empty() { String::new() } else { initial_cluster(&members) }
     }
 
     /// All flags of a member.
     pub fn flags(&self, n: usize, listed: usize, more: &str) -> String {
-        let (peer, cluster) = (self.peer_url(n), self.initial_cluster(&Vec::from_iter(0..listed)));
-        format!("--name=m{n} --initial-advertise-peer-urls={peer} {cluster} {} {more}", self.local_flags(n))
+        let cluster = self.initial_cluster(&Vec::from_iter(0..listed));
+        format!("{} {cluster} {} {more}", self.member(n).flags().join(" "), self.shared_flags)
     }
 
     /// The settings to run a member in the test's own process.
@@ -288,10 +285,16 @@ impl Hosts {
     }
 
     pub fn peer_url(&self, n: usize) -> String {
-        format!("{}://{}", self.peer_scheme, self.peer_address(n))
+        self.member(n).peer_url()
     }
 
     pub fn client_url(&self, n: usize) -> String {
-        format!("{}://{}", self.client_scheme, self.address(n))
+        self.member(n).client_url()
+    }
+
+    fn member(&self, n: usize) -> Member {
+        let (name, [client, peer]) = (format!("m{n}"), self.ports[n]);
+        let member = Member::new(&name, PathBuf::from(&name), client, peer);
+        Member { client_scheme: self.client_scheme, peer_scheme: self.peer_scheme, ..member }
     }
 }

@@ -9,7 +9,6 @@ pub mod bolt;
 mod calls;
 pub mod hosts;
 pub mod kv;
-mod ports;
 pub mod program;
 pub mod scrape;
 pub mod single;
@@ -55,7 +54,7 @@ pub fn settings(data_dir: &Path) -> Settings {
         data_dir: data_dir.to_owned(),
         listen: ListenSettings {
             // The port is reserved, so that a restart gets it again.
-            client: vec![ListenUrl::tcp("127.0.0.1", ports::port())],
+            client: vec![ListenUrl::tcp("127.0.0.1", testbed::port())],
             client_http: Vec::new(),
             metrics: any(),
             peer: any(),

@@ -15,8 +15,7 @@ use raft::{Division, Origin};
 use server_base::config::{Invocation, ListenUrl, load};
 use server_base::settings::Settings;
 use server_member::serve::Server;
-
-use super::ports::port;
+use testbed::port;
 
 const GROUPS: u32 = 3;
 const SET_SIZE: u32 = 3;

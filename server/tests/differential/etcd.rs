@@ -1,15 +1,20 @@
 //! Runs a real etcd as a child process.
 
-use std::net::{SocketAddr, TcpStream};
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use sha1::{Digest as _, Sha1};
+use testbed::{Cluster, Launch, Member, port};
+use tokio::net::TcpStream;
+
+use crate::common::{block_on, local};
+
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A single etcd member on an empty directory. It is killed on drop.
 pub(crate) struct Etcd {
-    process: Child,
+    _cluster: Cluster,
     pub(crate) address: SocketAddr,
     _dir: tempfile::TempDir,
 }
@@ -20,44 +25,24 @@ pub(crate) fn program() -> Option<PathBuf> {
 }
 
 impl Etcd {
-    pub(crate) fn start(program: &PathBuf) -> Etcd {
-        let dir = tempfile::tempdir().expect("a directory");
-        let client = free_address();
-        let client_url = format!("http://{client}");
-        let peer_url = loop {
-            let url = format!("http://{}", free_address());
-            if numbers_requests_at_length(&url) {
-                break url;
-            }
+    pub(crate) fn start(program: &Path) -> Etcd {
+        let (dir, address) = (tempfile::tempdir().expect("a directory"), local(port()));
+        let member = || Member::new("default", dir.path().join("data"), address.port(), port());
+        let member = std::iter::repeat_with(member).find(|it| numbers_requests_at_length(&it.peer_url()));
+        // The comparison does not depend on durability.
+        let flags = ["--unsafe-no-fsync", "--log-level=error", "--bcrypt-cost=4"].map(String::from);
+        let launch = Launch {
+            program: vec![program.display().to_string()],
+            members: vec![(member.expect("a peer port"), flags.into())],
+            logs: dir.path().to_owned(),
+            sync_delay: Duration::ZERO,
         };
-        let process = Command::new(program)
-            .arg("--data-dir")
-            .arg(dir.path())
-            .args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url])
-            .args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url])
-            .arg(format!("--initial-cluster=default={peer_url}"))
-            // The comparison does not depend on durability.
-            .args(["--unsafe-no-fsync", "--log-level", "error", "--bcrypt-cost", "4"])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("etcd starts");
-        let mut etcd = Etcd { process, address: client, _dir: dir };
-        for _ in 0..2400 {
-            if let Some(status) = etcd.process.try_wait().expect("its state") {
-                panic!("etcd ended: {status}");
-            }
-            if TcpStream::connect(client).is_ok() {
-                return etcd;
-            }
-            std::thread::sleep(Duration::from_millis(25));
-        }
-        panic!("etcd does not listen");
+        let mut cluster = launch.start().expect("etcd starts");
+        let listens = async || TcpStream::connect(address).await;
+        block_on(async { cluster.processes[0].ready(READY_TIMEOUT, listens).await.map(drop) })
+            .expect("etcd listens");
+        Etcd { _cluster: cluster, address, _dir: dir }
     }
-}
-
-fn free_address() -> SocketAddr {
-    ([127, 0, 0, 1], crate::common::program::port()).into()
 }
 
 /// Whether a member with this peer URL encodes its request ids in ten bytes rather than nine. They start with
@@ -65,11 +50,4 @@ fn free_address() -> SocketAddr {
 fn numbers_requests_at_length(peer_url: &str) -> bool {
     let id = Sha1::digest(format!("{peer_url}etcd-cluster"));
     id[6] & 0x80 != 0
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
 }

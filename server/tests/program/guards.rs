@@ -5,13 +5,14 @@
 #![allow(clippy::disallowed_methods, reason = "the real program, seen from outside")]
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use futures_util::StreamExt as _;
 use server_base::config::Invocation;
 use server_base::tls::{AllowedNames, Audience, Certificate, PemFiles, Protocol, Tls, TlsSettings};
+use testbed::Process;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::rustls::DEFAULT_VERSIONS;
@@ -72,8 +73,8 @@ impl Row<'_> {
             _ => None,
         };
         command.stdout(Stdio::null()).stderr(std::fs::File::create(dir.join("log")).expect("created"));
-        let mut process = Process(command.spawn().expect("it runs"));
-        let mut has_ended = || process.0.try_wait().expect("its state").is_some();
+        let mut process = Process::spawn(&mut command).expect("it runs");
+        let mut has_ended = || process.exit_status().is_some();
         let log = || std::fs::read_to_string(dir.join("log")).expect("text");
         if let Some(listener) = listener {
             let outcome = tokio::select! {
@@ -220,16 +221,6 @@ async fn transport(stream: TcpStream, dir: &Path) -> &'static str {
         protocol: Protocol::default(),
     });
     tls.expect("usable").accept(stream, "client", None).await.map_or("untrusted", |_| "trusted")
-}
-
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 struct Fixtures {

@@ -82,7 +82,10 @@ async fn slow_syncs_delay_writes_but_not_reads() {
 #[tokio::test]
 async fn the_limit_on_open_files_holds_and_combines_with_slow_syncs() {
     let syncs = SlowSyncs::new(Duration::ZERO);
-    let member = Single::start_with(|command| *command = with_open_files(syncs.apply(command), 400));
+    let member = Single::start_with(|command| {
+        *command = with_open_files(command, 400);
+        syncs.apply(command);
+    });
     assert_eq!(soon(Scrape::of(member.address)).await.value("process_max_fds"), 400.0);
     syncs.set_delay(DELAY);
     assert!(timed_put(&member.connect().await, 1).await >= DELAY);

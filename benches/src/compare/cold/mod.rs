@@ -25,7 +25,6 @@ use crate::client::fields::range_answer;
 use crate::client::wire::{CompactionRequest, PutRequest, RangeRequest, frame, path};
 use crate::client::{Connection, Endpoint, Failure, head_revision};
 use crate::clock;
-use crate::launch::Process;
 use crate::load::driver::latencies;
 use crate::load::payload::slot_random;
 use crate::load::report::Latency;
@@ -85,15 +84,15 @@ async fn round(options: &Options, side: Side) -> Result<Vec<Figures>, Failure> {
     let endpoint = &endpoint(port);
     fill(endpoint).await?;
     trial::idle(&[members.processes()]).await;
-    members.kill()?;
+    members.kill();
 
     let mut figures = Vec::new();
     for (_, limit) in LISTS {
         volume.remount()?;
         let (reads, started) = (volume.reads()?, clock::now());
-        let mut server =
-            Process::start_shell(&volume.limited(&options.command(side, port)), &options.log(side))?;
-        server.ready(endpoint, START_TIMEOUT).await?;
+        let mut launch = options.launch(side);
+        launch.program.splice(..0, volume.wrapper());
+        let _members = Members::launch(launch, START_TIMEOUT).await?;
         let (start, is_listed) = (started.elapsed().as_secs_f64(), Cell::new(false));
         let first = async { list(endpoint, limit).await.inspect(|_| is_listed.set(true)) };
         let (cold, latency) = tokio::try_join!(first, heartbeats(endpoint, &is_listed))?;

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::client::Failure;
-use crate::launch::quoted;
 use crate::load::cgroup;
 
 /// The limit on requests per second. It applies to reads and writes separately, as does the throughput limit.
@@ -61,10 +60,10 @@ impl Volume {
         shell(&format!("umount {target} && mount /dev/{} {target}", self.device)).map(drop)
     }
 
-    /// A shell command that runs `command` under the limits.
-    pub(super) fn limited(&self, command: &str) -> String {
-        let script = format!("echo $$ > {} && exec {command}", word(&self.cgroup.join("cgroup.procs")));
-        format!("sh -c {}", quoted(&script))
+    /// The words before a command that run it under the limits.
+    pub(super) fn wrapper(&self) -> [String; 3] {
+        let script = format!(r#"echo $$ > {} && exec "$0" "$@""#, word(&self.cgroup.join("cgroup.procs")));
+        ["sh".to_owned(), "-c".to_owned(), script]
     }
 
     /// The read requests that the device has completed.
@@ -107,8 +106,9 @@ fn limit(cgroup: &Path, device: &str) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Quotes a path for the shell.
 fn word(path: &Path) -> String {
-    quoted(&path.display().to_string())
+    format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
 }
 
 /// Runs a command, and returns its output.
@@ -121,4 +121,16 @@ fn shell(command: &str) -> Result<String, Failure> {
         )));
     }
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_survive_the_shell() {
+        for text in ["plain", "two words", "", "it's", "$HOME;`x`"] {
+            assert_eq!(shell(&format!("printf '<%s>' {}", word(Path::new(text)))), Ok(format!("<{text}>")));
+        }
+    }
 }

@@ -58,7 +58,7 @@ impl Server {
 
     /// Kills the members and deletes their data.
     pub(super) fn remove(mut self) -> Result<(), Failure> {
-        self.members.kill()?;
+        self.members.kill();
         runner::remove(&self.options.directory)
     }
 

@@ -11,11 +11,10 @@ use crate::cli::CoresArgs;
 use crate::client::wire::{GroupListResponse, GroupStatus, path};
 use crate::client::{Connection, Endpoint, Failure};
 use crate::compare::conditions::Conditions;
-use crate::compare::members::{Members, endpoint, loopback, wait_for};
+use crate::compare::members::{Members, READY_TIMEOUT, Scratch, endpoint, wait_for};
 use crate::compare::runner::{self, Options};
 use crate::compare::samples::Side;
 use crate::compare::upkeep::{metric_sum, scrape};
-use crate::launch::check_ports_free;
 use crate::load::affinity::ReservedCores;
 
 const FORCED_SHARDS: &str = "BENCH_KEELSON_SHARDS";
@@ -26,6 +25,7 @@ pub(super) struct Cluster {
     pub(super) side: Side,
     options: Options,
     members: Members,
+    _data: Scratch,
     _cores: Option<ReservedCores>,
 }
 
@@ -51,24 +51,30 @@ impl Cluster {
             Setup::Pinned { cores } => (1, 1, Some(ReservedCores::reserve(cores)?)),
         };
         let (side, options) = (contender.side, options(args, contender, members));
-        check_ports_free(args.port..args.port + PORTS)?;
+        testbed::check_ports_free(args.port..args.port + PORTS).map_err(Failure::usage)?;
+        let mut launch = options.launch(side);
         let wrapper = match &cores {
-            Some(cores) => format!("env -u {FORCED_SHARDS} {}", cores.wrapper().join(" ")),
-            None => format!("env {FORCED_SHARDS}={}", args.shards),
+            Some(cores) => [&["env", "-u", FORCED_SHARDS].map(String::from)[..], &cores.wrapper()].concat(),
+            None => vec!["env".to_owned(), format!("{FORCED_SHARDS}={}", args.shards)],
         };
-        let flags = |port| match side {
-            Side::Etcd => {
-                let (clients, profiles) = (loopback(&[port], true), endpoint(profile_port(&options, port)));
-                format!("--enable-pprof --listen-client-urls={clients},{profiles}")
+        launch.program.splice(..0, wrapper);
+        for (member, flags) in &mut launch.members {
+            if side == Side::Etcd {
+                let (clients, profiles) =
+                    (member.client_url(), endpoint(profile_port(&options, member.client_port)));
+                flags.extend([
+                    "--enable-pprof".to_owned(),
+                    format!("--listen-client-urls={clients},{profiles}"),
+                ]);
+            } else if groups > 1 {
+                flags.extend([format!("--raft-groups={groups}"), format!("--raft-boundaries={boundaries}")]);
             }
-            Side::Keelson if groups > 1 => format!("--raft-groups={groups} --raft-boundaries={boundaries}"),
-            Side::Keelson => String::new(),
-        };
+        }
         runner::remove(&options.data(side))?;
-        let command = |port| format!("{wrapper} {} {}", options.command(side, port), flags(port));
-        let members = Members::start_with(&options, side, command).await?;
+        let data = Scratch(options.data(side));
+        let members = Members::launch(launch, READY_TIMEOUT).await?;
         let is_forced = side == Side::Keelson && cores.is_none();
-        let cluster = Cluster { side, options, members, _cores: cores };
+        let cluster = Cluster { side, options, members, _data: data, _cores: cores };
         if is_forced && Threads::read(cluster.pids()[0])?.shards() != usize::from(args.shards) {
             return Err(Failure::Usage(format!("`{}` ignores {FORCED_SHARDS}", contender.name)));
         }
@@ -89,7 +95,7 @@ impl Cluster {
 
     /// An endpoint whose connections go to the members in turn.
     pub(super) fn endpoint(&self) -> Endpoint {
-        loopback(&Vec::from_iter(self.members.ports()), true)
+        self.members.all()
     }
 
     pub(super) fn pids(&self) -> Vec<u32> {
@@ -126,15 +132,6 @@ impl Cluster {
             Some(Leader { member: ids.iter().position(|id| *id == Some(group.leader))?, term: group.term })
         };
         Ok(groups.iter().map(leader).collect::<Option<_>>().unwrap_or_default())
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        if let Err(failure) = self.members.kill().and_then(|()| runner::remove(&self.options.data(self.side)))
-        {
-            eprintln!("keelson-load: cannot remove the cluster: {failure}");
-        }
     }
 }
 

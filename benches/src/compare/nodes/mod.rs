@@ -21,8 +21,7 @@ use crate::load::process::Processes;
 pub(crate) const QUOTA_BYTES: u64 = 20_000_000_000;
 const PODS_PER_NODE: u32 = 40;
 /// The kinds of latency, with the bound of each p99 in milliseconds. One second is Kubernetes' objective.
-pub(crate) const BOUNDS_MS: [(&str, f64); 3] =
-    [("writes", 1000.0), ("events", 1000.0), ("heartbeats", 250.0)];
+const BOUNDS_MS: [(&str, f64); 3] = [("writes", 1000.0), ("events", 1000.0), ("heartbeats", 250.0)];
 /// A cluster is stopped when its members together have this much resident memory.
 const MEMORY_GIB_MAX: u64 = 16;
 const MEMORY_INTERVAL: Duration = Duration::from_millis(200);
@@ -115,7 +114,7 @@ pub(crate) async fn run(options: &Options, side: Side, nodes: u32, seconds: u32)
         report = trial::load(&options.directory, "load", &line, &endpoint) => Some(report),
         () = until_memory_is_exceeded(&pids) => None,
     };
-    members.kill()?;
+    members.kill();
     remove(&options.data(side))?;
     let read = |report: Value| {
         if report["errors"] != 0 {

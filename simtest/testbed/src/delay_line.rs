@@ -1,35 +1,37 @@
-//! Delays items from a file descriptor by a fixed time each. It blocks its thread: tokio's timers count whole
-//! milliseconds.
+//! Delays items from a file descriptor by the same time each, so delays overlap, as on a long wire. It blocks
+//! its thread: tokio's timers count whole milliseconds.
 
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::time::{Duration, Instant};
 
-use crate::clock;
-
 /// While this many items wait, no more are read.
-const WAITING_MAX: usize = 1024;
+const WAITING_MAX: usize = 4096;
+/// A change of the delay reaches the items that wait within this time.
+pub(crate) const RECHECK: Duration = Duration::from_millis(5);
 
 /// Calls `read` whenever `source` is readable, and `deliver` with each item `delay` later. Ends once `read`
 /// has returned `None` or `source` has hung up, and all items are delivered. A `read` that fails with
-/// [`io::ErrorKind::Interrupted`] is skipped.
+/// [`io::ErrorKind::Interrupted`] is skipped. A delay of [`Duration::MAX`] also stops the reading, after one item.
 ///
 /// # Errors
 /// The first of `read`, `deliver` or the wait.
-pub(super) fn run<T>(
+pub(crate) fn run<T>(
     source: BorrowedFd<'_>,
-    delay: impl Fn() -> Duration,
+    mut delay: impl FnMut() -> Duration,
     mut read: impl FnMut() -> io::Result<Option<T>>,
     mut deliver: impl FnMut(T) -> io::Result<()>,
 ) -> io::Result<()> {
     let (mut waiting, mut is_open) = (VecDeque::<(Instant, T)>::new(), true);
     while is_open || !waiting.is_empty() {
-        let timeout = waiting.front().map(|(at, _)| at.saturating_duration_since(clock::now()));
-        let events = poll((is_open && waiting.len() < WAITING_MAX).then_some(source), timeout)?;
+        let timeout =
+            waiting.front().map(|(read_at, _)| delay().saturating_sub(read_at.elapsed()).min(RECHECK));
+        let has_room = waiting.len() < if delay() == Duration::MAX { 1 } else { WAITING_MAX };
+        let events = poll((is_open && has_room).then_some(source), timeout)?;
         if events & libc::POLLIN != 0 {
             match read() {
-                Ok(Some(item)) => waiting.push_back((clock::now() + delay(), item)),
+                Ok(Some(item)) => waiting.push_back((Instant::now(), item)),
                 Ok(None) => is_open = false,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
@@ -37,7 +39,7 @@ pub(super) fn run<T>(
         } else if events & libc::POLLHUP != 0 {
             is_open = false;
         }
-        while let Some((_, item)) = waiting.pop_front_if(|(at, _)| *at <= clock::now()) {
+        while let Some((_, item)) = waiting.pop_front_if(|(read_at, _)| read_at.elapsed() >= delay()) {
             deliver(item)?;
         }
     }

@@ -3,16 +3,13 @@
 //!
 //! They can be combined, and need neither root nor a switch in the binary.
 
-mod proxy;
-mod slow_syncs;
-
 use std::process::{Command, Stdio};
 
 #[allow(unused_imports, reason = "only the process tests use them")]
-pub use {proxy::Proxy, slow_syncs::SlowSyncs};
+pub use testbed::{Proxy, SlowSyncs};
 
 /// A command made by [`super::program::keelson`], with its arguments and variables, that can have at most
-/// `limit` files open. It is the hard limit, so the member cannot raise it.
+/// `limit` files open. It is the hard limit, so the member cannot raise it. Apply [`SlowSyncs`] afterwards.
 pub fn with_open_files(command: &Command, limit: u32) -> Command {
     with_limits(command, &format!("ulimit -n {limit}"))
 }

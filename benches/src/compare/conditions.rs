@@ -1,14 +1,4 @@
 //! The conditions of a production cluster, on one machine and alike for both servers.
-//!
-//! * [`certificates`]: mutual TLS. [`proxy`]: a round trip between members. [`syncs`]: a slower disk.
-//! * [`delay_line`]: the precise delay of the last two.
-
-pub(crate) mod certificates;
-mod delay_line;
-pub(crate) mod proxy;
-pub(super) mod syncs;
-
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -35,10 +25,6 @@ pub(crate) struct Conditions {
 }
 
 impl Conditions {
-    pub(super) fn sync_delay(self) -> Duration {
-        Duration::from_millis(self.sync_delay_ms.into())
-    }
-
     /// A paragraph on TLS and the delays; empty without them.
     pub(super) fn paragraph(self) -> String {
         let added = |ms, to| {

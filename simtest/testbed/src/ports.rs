@@ -5,7 +5,8 @@
 //! port and sets SO_REUSEADDR, as Keelson, etcd and the standard library do, still gets it. While there is no
 //! listener, connections are refused.
 
-use std::net::SocketAddr;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
 
 use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -28,4 +29,28 @@ pub fn port() -> u16 {
     let port = socket.local_addr().expect("it is bound").as_socket().expect("IPv4").port();
     reserved.push(socket);
     port
+}
+
+/// Fails if a port of 127.0.0.1 is in use, since a load would go to the process that listens there.
+pub fn check_ports_free(ports: impl IntoIterator<Item = u16>) -> io::Result<()> {
+    ports.into_iter().try_for_each(|port| listen(port).map(drop))
+}
+
+/// Listens on a port of 127.0.0.1. An error names the port.
+pub(crate) fn listen(port: u16) -> io::Result<TcpListener> {
+    TcpListener::bind(("127.0.0.1", port))
+        .map_err(|error| io::Error::new(error.kind(), format!("port {port}: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_in_use_is_named() {
+        let listener = listen(0).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let text = check_ports_free([port]).unwrap_err().to_string();
+        assert!(text.starts_with(&format!("port {port}: ")), "{text}");
+    }
 }
