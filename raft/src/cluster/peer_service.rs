@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use engine::Engine;
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -87,8 +88,9 @@ impl PeerService {
                     Bytes::new()
                 })]
             };
-            let excluded = |member| self.peers.until_excluded(member);
-            if let Err(error) = connection.serve(&self.links.us, self.links.silence, respond, excluded).await
+            let respond = |from, kind, request| respond(from, kind, request).boxed();
+            let excluded = self.peers.until_excluded(connection.from).boxed();
+            if let Err(error) = connection.serve(&self.links.us, self.links.silence, &respond, excluded).await
             {
                 self.report_end(&error);
             }

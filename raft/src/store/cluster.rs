@@ -33,11 +33,7 @@ impl Store {
     /// # Errors
     /// Those of [`Error`] about members; [`Error::LeaderChanged`] or [`Error::Timeout`] if the outcome is
     /// unknown.
-    pub async fn member_change(&self, change: MemberChange) -> Result<Vec<Member>> {
-        self.member_change_boxed(change).await
-    }
-
-    fn member_change_boxed(&self, change: MemberChange) -> Boxed<'_, Result<Vec<Member>>> {
+    pub fn member_change(&self, change: MemberChange) -> Boxed<'_, Result<Vec<Member>>> {
         boxed(async move {
             self.check_root()?;
             if let MemberChange::Remove(id) = change {
@@ -154,11 +150,7 @@ impl Store {
     /// # Errors
     /// [`Error::Timeout`] if `to` does not catch up, and this member then keeps its term; or if `to` does not win
     /// its election within the request timeout. [`Error::SetChange`] if `to` is outside the first replica set.
-    pub async fn move_leader(&self, to: u64) -> Result<()> {
-        self.move_leader_boxed(to).await
-    }
-
-    fn move_leader_boxed(&self, to: u64) -> Boxed<'_, Result<()>> {
+    pub fn move_leader(&self, to: u64) -> Boxed<'_, Result<()>> {
         boxed(async move {
             self.check_root()?;
             let set = self.parts.applied.placement().sets.of_member(to);

@@ -205,11 +205,7 @@ impl Store {
     /// [`crate::Error::PermissionDenied`] for all but root;
     /// [`crate::Error::HomeGroupRequired`]; [`crate::Error::GroupNotFound`] if there never was such a group;
     /// [`crate::Error::GroupPinned`]; [`crate::Error::LeaderChanged`] if the outcome is unknown.
-    pub async fn group_retire(&self, group: u32) -> Result<()> {
-        self.group_retire_boxed(group).await
-    }
-
-    fn group_retire_boxed(&self, group: u32) -> Boxed<'_, Result<()>> {
+    pub fn group_retire(&self, group: u32) -> Boxed<'_, Result<()>> {
         boxed(async move {
             self.check_root()?;
             self.submit(Command::GroupRetire(group)).await?;

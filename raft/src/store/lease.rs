@@ -68,11 +68,7 @@ impl Store {
     ///
     /// # Errors
     /// [`crate::Error::NoLeader`].
-    pub async fn leases(&self) -> Result<At<Vec<i64>>> {
-        self.leases_boxed().await
-    }
-
-    fn leases_boxed(&self) -> Boxed<'_, Result<At<Vec<i64>>>> {
+    pub fn leases(&self) -> Boxed<'_, Result<At<Vec<i64>>>> {
         boxed(async move {
             self.confirm().await?;
             self.check_somebody()?;

@@ -13,21 +13,7 @@ impl Store {
     ///
     /// # Errors
     /// As a linearizable read; [`Error::PermissionDenied`] unless the caller is root; [`Error::Storage`].
-    pub async fn log_end(&self, reader: u64, stored: u64) -> Result<LogEnd> {
-        self.log_end_boxed(reader, stored).await
-    }
-
-    /// Reads the page of the log that follows `after`, up to raft index `upto` at most. Without `has_home`, it has
-    /// only the entries of the other groups. `None` if this member no longer has that part of the log, or if its
-    /// log is not the one of `after`.
-    ///
-    /// # Errors
-    /// As [`Store::log_end`].
-    pub async fn log_page(&self, after: LogPosition, upto: u64, has_home: bool) -> Result<Option<LogPage>> {
-        self.log_page_boxed(after, upto, has_home).await
-    }
-
-    fn log_end_boxed(&self, reader: u64, stored: u64) -> Boxed<'_, Result<LogEnd>> {
+    pub fn log_end(&self, reader: u64, stored: u64) -> Boxed<'_, Result<LogEnd>> {
         boxed(async move {
             self.confirm_for_root().await?;
             let Parts { applied, engine, log_holds, .. } = &*self.parts;
@@ -59,7 +45,13 @@ impl Store {
         })
     }
 
-    fn log_page_boxed(
+    /// Reads the page of the log that follows `after`, up to raft index `upto` at most. Without `has_home`, it has
+    /// only the entries of the other groups. `None` if this member no longer has that part of the log, or if its
+    /// log is not the one of `after`.
+    ///
+    /// # Errors
+    /// As [`Store::log_end`].
+    pub fn log_page(
         &self,
         after: LogPosition,
         upto: u64,

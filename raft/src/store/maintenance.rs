@@ -46,11 +46,7 @@ impl Store {
     ///
     /// # Errors
     /// As [`Store::defragment`].
-    pub async fn defragment_beside(&self, reasons: Vec<&'static str>) -> Result<()> {
-        self.defragment_beside_boxed(reasons).await
-    }
-
-    fn defragment_beside_boxed(&self, reasons: Vec<&'static str>) -> Boxed<'_, Result<()>> {
+    pub fn defragment_beside(&self, reasons: Vec<&'static str>) -> Boxed<'_, Result<()>> {
         boxed(async move {
             self.check_root()?;
             self.check_in_place()?;
@@ -79,19 +75,7 @@ impl Store {
     ///
     /// # Errors
     /// As [`Store::flush`].
-    pub async fn flush_for_backup(&self) -> Result<bool> {
-        self.flush_for_backup_boxed().await
-    }
-
-    /// Gives a serial to a checkpoint that was just made, and whose compacted values a backup leaves out. `first`
-    /// is the random serial at which this process starts. Returns the ranges, with both ends, of the serials of
-    /// this store's checkpoints; the new serial ends the last one. Blocks on the disk.
-    #[must_use]
-    pub fn next_backup_serial(&self, first: u32) -> Vec<(u32, u32)> {
-        self.parts.files.next_backup_serial(first)
-    }
-
-    fn flush_for_backup_boxed(&self) -> Boxed<'_, Result<bool>> {
+    pub fn flush_for_backup(&self) -> Boxed<'_, Result<bool>> {
         boxed(async move {
             let reclaimer = self.reclaimer();
             let is_confirmed = self.before_copy().await?;
@@ -116,6 +100,14 @@ impl Store {
         })
     }
 
+    /// Gives a serial to a checkpoint that was just made, and whose compacted values a backup leaves out. `first`
+    /// is the random serial at which this process starts. Returns the ranges, with both ends, of the serials of
+    /// this store's checkpoints; the new serial ends the last one. Blocks on the disk.
+    #[must_use]
+    pub fn next_backup_serial(&self, first: u32) -> Vec<(u32, u32)> {
+        self.parts.files.next_backup_serial(first)
+    }
+
     /// Opens the history up to `revision` (0: this member's newest), for a hash of it. The keys of this
     /// member's replica set are read from its own index, the others from one member of each set.
     ///
@@ -138,11 +130,7 @@ impl Store {
     /// served; [`crate::Error::NoLeader`] if the member has never heard from a leader;
     /// [`crate::Error::Timeout`] or [`crate::Error::DiskFull`] if it cannot catch up with a quorum; with
     /// several sets, as [`Store::open_history`].
-    pub async fn whole_read(&self) -> Result<WholeRead> {
-        self.whole_read_boxed().await
-    }
-
-    fn whole_read_boxed(&self) -> Boxed<'_, Result<WholeRead>> {
+    pub fn whole_read(&self) -> Boxed<'_, Result<WholeRead>> {
         boxed(async move {
             self.before_copy().await?;
             let Parts { groups, histories, leadership, .. } = &*self.parts;

@@ -12,11 +12,7 @@ use crate::types::{Boxed, boxed};
 impl Store {
     /// Requests every member's state, and returns the responses by member ID. Needs no leader, and takes at
     /// most a second.
-    pub async fn member_states(&self) -> BTreeMap<u64, Result<MemberState, MemberStateError>> {
-        self.member_states_boxed().await
-    }
-
-    fn member_states_boxed(&self) -> Boxed<'_, BTreeMap<u64, Result<MemberState, MemberStateError>>> {
+    pub fn member_states(&self) -> Boxed<'_, BTreeMap<u64, Result<MemberState, MemberStateError>>> {
         boxed(async move {
             let parts = &*self.parts;
             let state = async |member: u64| {

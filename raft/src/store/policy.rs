@@ -60,11 +60,7 @@ impl Store {
     ///
     /// # Errors
     /// [`Error::PermissionDenied`] for all but root; [`Error::Storage`].
-    pub async fn measure_quota(&self, quota: &Quota) -> Result<QuotaUsage> {
-        self.measure_quota_boxed(quota).await
-    }
-
-    fn measure_quota_boxed<'a>(&'a self, quota: &'a Quota) -> Boxed<'a, Result<QuotaUsage>> {
+    pub fn measure_quota<'a>(&'a self, quota: &'a Quota) -> Boxed<'a, Result<QuotaUsage>> {
         boxed(async move {
             self.check_root()?;
             let mut usage =

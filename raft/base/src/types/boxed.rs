@@ -6,7 +6,7 @@
 use futures_util::future::BoxFuture;
 use sync_wrapper::SyncFuture;
 
-/// A future of erased type. Unlike a `BoxFuture`, it is `Sync`, so that the public futures that await it are.
+/// A future of erased type. Unlike a `BoxFuture`, it is `Sync`, so that the futures that await it can be.
 pub type Boxed<'a, T> = SyncFuture<BoxFuture<'a, T>>;
 
 /// Moves `future` to the heap, and erases its type.

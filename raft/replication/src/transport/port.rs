@@ -41,7 +41,8 @@ const WRITTEN_LATER_MAX: usize = 256;
 /// An incoming peer connection that has completed the handshake.
 pub struct Admitted {
     connection: Box<dyn Connection>,
-    from: u64,
+    /// The peer's member ID.
+    pub from: u64,
     /// The raft group that the peer named in its hello.
     pub group: GroupId,
 }
@@ -82,23 +83,11 @@ async fn admit_by(
 
 impl Admitted {
     /// Serves the connection until it ends. `answer` receives the sender, kind and body of each request, and
-    /// is called and first polled in arrival order. Serving stops once `left` completes for the peer.
+    /// is called and first polled in arrival order. Serving stops once `left` completes.
     ///
     /// # Errors
     /// The reason why the connection ended.
-    pub async fn serve<A: Future<Output = Vec<Bytes>> + Send, L: Future<Output = ()> + Send>(
-        self,
-        us: &Us,
-        silence: Duration,
-        answer: impl Fn(u64, u8, Bytes) -> A + Sync,
-        left: impl FnOnce(u64) -> L,
-    ) -> io::Result<()> {
-        let left = left(self.from).boxed();
-        self.serve_boxed(us, silence, &|from, kind, body| answer(from, kind, body).boxed(), left).await
-    }
-
-    /// The loop of [`Admitted::serve`]. It has no type parameter, so it is compiled and optimized in this crate.
-    fn serve_boxed<'a>(
+    pub fn serve<'a>(
         self,
         us: &'a Us,
         silence: Duration,
@@ -186,7 +175,9 @@ pub(super) async fn serve<A: Future<Output = Vec<Bytes>> + Send, L: Future<Outpu
     answer: impl Fn(u64, u8, Bytes) -> A + Sync,
     left: impl FnOnce(u64) -> L,
 ) -> io::Result<()> {
-    admit(connection, us, silence).await?.serve(us, silence, answer, left).await
+    let admitted = admit(connection, us, silence).await?;
+    let left = left(admitted.from).boxed();
+    admitted.serve(us, silence, &|from, kind, body| answer(from, kind, body).boxed(), left).await
 }
 
 /// Starts the response to a request, from its sender, kind and body.

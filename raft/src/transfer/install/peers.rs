@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use sorted::VecMap;
 use tokio::runtime::Handle;
@@ -155,7 +156,7 @@ impl RebuildPort {
         boxed(async move {
             let (us, silence) = (&self.links.us, self.links.silence);
             let serving = tokio::sync::Mutex::new(());
-            let respond = async |_, kind, request: Bytes| {
+            let respond = async |kind: u8, request: Bytes| {
                 let Some(want) = codec::decode(&request).filter(|_| kind == kinds::IMAGE) else {
                     return Vec::new();
                 };
@@ -164,7 +165,8 @@ impl RebuildPort {
                 tokio::task::yield_now().await;
                 vec![codec::encode(&self.old().give(want).await)]
             };
-            connection.serve(us, silence, respond, |_| std::future::pending()).await
+            let respond = |_, kind, request| respond(kind, request).boxed();
+            connection.serve(us, silence, &respond, std::future::pending().boxed()).await
         })
     }
 

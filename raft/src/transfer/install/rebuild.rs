@@ -70,18 +70,7 @@ impl Rebuild {
     ///
     /// # Errors
     /// [`Error::Storage`]; [`Error::Version`] if the directory's format version is too high.
-    pub async fn open(
-        disk: Arc<dyn Disk>,
-        options: Options,
-        identity: &Identity,
-        dialer: Dialer,
-        election_ms: u64,
-        listed: &[Member],
-    ) -> Result<Rebuild> {
-        Self::open_boxed(disk, options, identity, dialer, election_ms, listed).await
-    }
-
-    fn open_boxed<'a>(
+    pub fn open<'a>(
         disk: Arc<dyn Disk>,
         options: Options,
         identity: &'a Identity,
@@ -129,11 +118,7 @@ impl Rebuild {
     /// # Errors
     /// [`Error::Removed`]; [`Error::Wiped`]; [`Error::Version`] if this member does not allow the cluster
     /// version; [`Error::Storage`] from the disk, or if a single member has lost data.
-    pub async fn run(self) -> Result<()> {
-        self.run_boxed().await
-    }
-
-    fn run_boxed(mut self) -> Boxed<'static, Result<()>> {
+    pub fn run(mut self) -> Boxed<'static, Result<()>> {
         boxed(async move {
             let (links, me) = (Arc::clone(&self.port.links), self.identity.origin.member_id);
             let (mut log, lifecycle) = (WaitLog::default(), Arc::clone(&self.port.lifecycle));
