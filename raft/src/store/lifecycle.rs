@@ -58,11 +58,7 @@ impl Store {
     }
 
     /// Stops the store's tasks, and syncs the commit position. No request succeeds afterwards.
-    pub async fn shutdown(&self) {
-        self.shutdown_boxed().await
-    }
-
-    fn shutdown_boxed(&self) -> Boxed<'_, ()> {
+    pub fn shutdown(&self) -> Boxed<'_, ()> {
         boxed(async move {
             let parts = &*self.parts;
             parts.lifecycle.stop();
@@ -77,8 +73,22 @@ impl Store {
             parts.leadership.set_leads_alone(false);
             self.home().shutdown().await;
             parts.links.close();
-            self.sync_commit_position();
+            self.save_commit_position();
+            if let Err(error) = parts.files.committed.sync() {
+                tracing::warn!(%error, "failed to sync the commit position");
+            }
         })
+    }
+
+    /// Saves how far the log is applied, without a sync. A failure only leaves more of the log unconfirmed
+    /// after a restart.
+    pub(super) fn save_commit_position(&self) {
+        if self.parts.memberships.is_only_voter(self.member_id()) {
+            return;
+        }
+        if let Err(error) = self.parts.files.committed.save(self.parts.applied.position()) {
+            tracing::debug!(%error, "failed to save the commit position");
+        }
     }
 
     /// Marks the data directory `disk`, so that [`crate::Rebuild`] replaces the store. Call it after

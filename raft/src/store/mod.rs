@@ -8,7 +8,7 @@
 //! to that client's permissions.
 //!
 //! * `open`: builds all parts. `tasks`: starts their tasks. `lifecycle`: joining, stopping, failing.
-//! * `recovery`: whether the member may serve. `durability`: whether it may accept writes.
+//! * `readiness`: whether the member may serve. `forming` and `missing_files`: why it may not accept writes.
 //! * `group_shards`: the shards of the other groups.
 //! * `kv`, `lease`, `maintenance`, `cluster`, `auth`: etcd's services.
 //! * `activity`, `groups`, `log`, `policy`, `ranges`, `space`, `versions`: Keelson's own.
@@ -18,7 +18,7 @@ mod activity;
 mod auth;
 mod background;
 mod cluster;
-mod durability;
+mod forming;
 mod group_shards;
 mod groups;
 mod kv;
@@ -27,10 +27,11 @@ mod lifecycle;
 mod log;
 mod maintenance;
 mod member_states;
+mod missing_files;
 mod open;
 mod policy;
 mod ranges;
-mod recovery;
+mod readiness;
 mod set_members;
 mod sets;
 mod space;

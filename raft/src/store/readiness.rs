@@ -1,12 +1,12 @@
-//! Checks whether this member can serve clients after a restart, with a full disk, or while it lags. It also
-//! saves the commit position for the next startup.
+//! Checks whether this member can serve clients after a restart, with a full disk, or while it lags.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Store;
 use crate::cluster::LagMonitor;
-use crate::types::{Error, Result};
+use crate::types::auth::Caller;
+use crate::types::{Command, Error, Result};
 
 impl Store {
     /// Checks that this member's applied state may be served, or used to grant access. Costs one atomic load.
@@ -56,6 +56,14 @@ impl Store {
         self.parts.availability.is_left_behind.load(Ordering::Relaxed)
     }
 
+    /// Whether `command` is held back while the cluster is forming or files are missing. A change of the members can
+    /// end the condition, and without renewals, leased keys would be deleted.
+    pub(super) fn must_be_durable(&self, command: &Command) -> bool {
+        // The member's own compactions can make the log start a new file.
+        (self.caller != Caller::Member || matches!(command, Command::Compact(_)))
+            && !matches!(command, Command::Member(_) | Command::Set(_) | Command::LeaseRenew(_))
+    }
+
     fn lag_monitor(&self) -> LagMonitor<'_> {
         let parts = &*self.parts;
         LagMonitor::new(
@@ -71,24 +79,5 @@ impl Store {
         self.check_recovered()?;
         // A member that has never heard from a leader has an empty store, regardless of the cluster's data.
         if self.parts.applied.index() == 0 { Err(Error::NoLeader) } else { Ok(()) }
-    }
-
-    /// Saves how far the log is applied, without a sync. A failure only leaves more of the log unconfirmed
-    /// after a restart.
-    pub(super) fn save_commit_position(&self) {
-        if self.parts.memberships.is_only_voter(self.member_id()) {
-            return;
-        }
-        if let Err(error) = self.parts.files.committed.save(self.parts.applied.position()) {
-            tracing::debug!(%error, "failed to save the commit position");
-        }
-    }
-
-    /// Saves and syncs the commit position, at a clean shutdown.
-    pub(super) fn sync_commit_position(&self) {
-        self.save_commit_position();
-        if let Err(error) = self.parts.files.committed.sync() {
-            tracing::warn!(%error, "failed to sync the commit position");
-        }
     }
 }
