@@ -222,3 +222,31 @@ async fn a_stale_step_of_the_range_reconciler_changes_nothing() {
         assert_eq!(store.ranges() != before, is_current, "{why}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_report_that_does_not_cover_the_last_cut_retires_no_group() {
+    use crate::types::Command;
+    use crate::types::request::{RangeChange, RetirementStage};
+
+    let store = alone().await;
+    assert_eq!(store.group_add().await, Ok(1));
+    // The second move locks its keys in the group's log.
+    for to in [1, 0] {
+        store.range_change(RangeChange::Move { key: "k".into(), to }).await.expect("moved");
+    }
+    let cut = store.parts.applied.group(1).expect("it runs").numbered.index;
+    store.submit(Command::GroupRetire(1)).await.expect("accepted");
+    for (index, want) in [(cut - 1, RetirementStage::Draining), (cut, RetirementStage::Retired)] {
+        store.submit(Command::GroupDrain { group: 1, replicated: Some(index) }).await.expect("accepted");
+        assert_eq!(store.group_retirements().expect("they are known").get(&1), Some(&want));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_read_is_routed_by_the_moves_that_a_compaction_has_left() {
+    let store = alone().await;
+    store.put(Put { key: "k".into(), ..Put::default() }).await.expect("written");
+    store.compact(2).await.expect("compacted");
+    let routed = [1, 2].map(|revision| store.parts.remote.placement_at(revision).map(drop));
+    assert_eq!(routed, [Err(Error::Compacted), Ok(())]);
+}

@@ -187,3 +187,19 @@ async fn a_member_waits_for_a_corrupt_entry_that_it_has_acknowledged() {
     comes_back(&mut cluster).await;
     assert!(cluster.server(3).get("b-last", 0).await.is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_keeps_the_entries_below_the_floor_that_it_has_not_flushed() {
+    let mut cluster = start([UNLIMITED; 3]).await;
+    cluster.server(3).upkeep.send_replace(false);
+    let had = bounds(&cluster, 3);
+    for _ in 0..2 {
+        load(&cluster, &["a", "b"]).await;
+    }
+    assert_eq!(is_purged_past(&cluster, had)[..2], [true; 2], "the floors have risen");
+    for ((purged, _), (_, last)) in bounds(&cluster, 3).into_iter().zip(had) {
+        assert!(purged <= last, "it has purged entry {purged}, and flushed at most {last}");
+    }
+    cluster.restart(3).await;
+    assert_eq!(cluster.server(3).get("b1", 0).await.expect("replayed").version, 8);
+}

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use engine::disk::MemoryDisk;
 use futures_util::future::{join, join_all};
-use raft::request::{Put, Range};
+use raft::request::{Put, Range, TxnOp};
 use raft::{Error, Store};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::division::{settled, to};
-use crate::harness::{bytes, poll, put};
+use crate::harness::division::{open_divided, settled, to};
+use crate::harness::{bytes, poll, put, range, txn};
 
 async fn attach(store: &Store, key: &str, lease: i64) -> raft::Result<i64> {
     store.put(Put { lease, ..put(key, "x") }).await.map(|put| put.revision)
@@ -40,6 +41,14 @@ async fn only_the_first_put_with_a_lease_goes_through_the_home_leader() {
     let before = through_home();
     attach(store, "b1", lease).await.expect("attached");
     assert_eq!(through_home(), before + 1, "a new lease with the same id is not open");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_that_does_not_exist_is_not_opened_by_a_branch_that_names_it() {
+    let server = open_divided(&MemoryDisk::new()).await;
+    let [success, failure] = [0, 7].map(|lease| vec![TxnOp::Put(Put { lease, ..put("b", "x") })]);
+    server.store.txn(txn(Vec::new(), success, failure)).await.expect("it does not take that branch");
+    assert_eq!(attach(&server.store, "b", 7).await, Err(Error::LeaseNotFound));
 }
 
 #[tokio::test(start_paused = true)]
@@ -106,4 +115,45 @@ async fn leases_expire_while_revocations_wait_for_a_group_without_a_leader() {
     assert_eq!(count(store, "c", "d").await, 70);
     // The others expire once their group has a leader.
     poll(10, 50, async || count(store, "c", "d").await, |left| *left == 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revocation_locks_keys_that_moved_although_its_lease_is_open_for_no_group() {
+    let cluster = settled().await;
+    let (store, lease) = (cluster.store(1), cluster.server(1).grant(7, 60).await);
+    attach(store, "a", lease).await.expect("attached");
+    store.range_change(to("a", 1)).await.expect("moved");
+    cluster.network.hold(1, 2, true);
+    let mut revoke = std::pin::pin!(store.lease_revoke(lease));
+    timeout(Duration::from_millis(200), &mut revoke).await.expect_err("group 1 may still write the key");
+    cluster.network.hold(1, 2, false);
+    revoke.await.expect("revoked");
+    assert_eq!(count(store, "a", "b").await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_key_outlives_a_lease_that_is_revoked_before_during_or_after_its_opening() {
+    let cluster = settled().await;
+    let store = cluster.store(2);
+    // The opening transaction then takes about 100 ms.
+    (2..=3).for_each(|id| cluster.network.delay(id, Duration::from_millis(10)));
+    for (lease, pause_ms) in (1..).zip((0..120).step_by(3)) {
+        cluster.server(1).grant(lease, 60).await;
+        let mut branches = [lease, 0].map(|lease| vec![TxnOp::Put(Put { lease, ..put("b", "x") })]);
+        // Every second one names the lease only in the branch that it does not take.
+        branches.rotate_left(usize::from(lease % 2 == 1));
+        let [success, failure] = branches;
+        let write = async {
+            store.txn(txn(Vec::new(), success, failure)).await?;
+            attach(store, "b1", lease).await
+        };
+        let revoke = async {
+            sleep(Duration::from_millis(pause_ms)).await;
+            cluster.store(1).lease_revoke(lease).await.expect("revoked");
+        };
+        let (written, ()) = join(write, revoke).await;
+        assert!(matches!(written, Ok(_) | Err(Error::LeaseNotFound)), "{written:?}");
+        let left = store.range(range("b", "c")).await.expect("listed").answer.kvs;
+        assert!(left.iter().all(|pair| pair.lease == 0), "after {pause_ms} ms: {left:?}");
+    }
 }

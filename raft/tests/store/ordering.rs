@@ -1,11 +1,11 @@
-//! Ordering bugs that multiple groups and range moves could cause. Each bug that a test describes occurred in
-//! a store, or was injected into a model of the revision order (`simtest/models`).
+//! Ordering bugs that multiple groups and range moves could cause. Each test describes a bug that occurred in
+//! a store, or the rule of the protocol that it guards.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, join3};
 use raft::auth::{Access, AuthChange, Permission};
 use raft::request::{CompareResult, CompareTarget, MemberChange, Put, Range, RangeChange, Txn, TxnOp};
 use raft::{Error, MemberRules, WatchStream};
@@ -171,7 +171,7 @@ async fn what_a_lost_leader_had_locked_is_free_with_the_next() {
     assert_eq!(owners(cluster.server(1)), owners(cluster.server(3)));
 }
 
-/// Guards against a lock request that is not resent after the group's leader dies (model: `noresend`).
+/// Guards against a lock request that is not resent after the group's leader dies.
 #[tokio::test(start_paused = true)]
 async fn a_transaction_outlives_the_leader_of_its_group() {
     let cluster = settled().await;
@@ -180,7 +180,7 @@ async fn a_transaction_outlives_the_leader_of_its_group() {
     assert_eq!(answer.map(|answer| answer.revision), Ok(2));
 }
 
-/// Guards against a lock that takes effect before its group has committed it (model: `early`).
+/// Guards against a lock that takes effect before its group has committed it.
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_its_group_never_agreed_on_holds_nobody() {
     let cluster = settled().await;
@@ -202,8 +202,7 @@ async fn a_lock_that_its_group_never_agreed_on_holds_nobody() {
     assert_eq!(of_b.iter().position(|event| **event == want), both.answer.succeeded.then_some(1), "{told:?}");
 }
 
-/// Guards against a group's new leader evaluating requests on older state than its predecessor saw (model:
-/// `nofloor`).
+/// Guards against a group's new leader evaluating requests on older state than its predecessor saw.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_behind_decides_nothing() {
     let cluster = settled().await;
@@ -221,7 +220,7 @@ async fn a_leader_that_is_behind_decides_nothing() {
     assert_eq!(cluster.server(1).get("b", 0).await.expect("written").version, 3);
 }
 
-/// Guards against a group's new leader forgetting the locks (model: `forget`).
+/// Guards against a group's new leader forgetting the locks.
 #[tokio::test(start_paused = true)]
 async fn a_lock_outlives_the_leader_that_took_it() {
     let cluster = settled().await;
@@ -244,8 +243,7 @@ async fn a_lock_outlives_the_leader_that_took_it() {
     assert_eq!((both.answer.succeeded, both.revision, late), (true, 3, 4));
 }
 
-/// Guards against keys that are attached between the steps of a revocation, and survive it (model:
-/// `openrace`, `onephase`).
+/// Guards against keys that are attached between the steps of a revocation, and survive it.
 #[tokio::test(start_paused = true)]
 async fn no_key_is_attached_to_a_lease_that_is_ending() {
     let cluster = settled().await;
@@ -269,7 +267,7 @@ async fn no_key_is_attached_to_a_lease_that_is_ending() {
 }
 
 /// Guards against a flush and a crash losing or duplicating entries that a group has committed but no cut
-/// covers yet (models: `wnoflush`, `applied_state`).
+/// covers yet.
 #[tokio::test(start_paused = true)]
 async fn what_has_no_revision_yet_outlives_a_crash_of_all() {
     let mut cluster = settled().await;
@@ -483,4 +481,74 @@ async fn whoever_leaves_lets_anybody_lead() {
     let left = tokio::time::timeout(Duration::from_secs(20), cluster.store(2).failed()).await;
     assert_eq!(left, Ok(Error::Removed));
     cluster.server(1).put("b", "x").await;
+}
+
+/// Guards against a new leader that confirms a read before it knows what its predecessor has committed.
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_confirms_no_read_before_it_has_committed_in_its_term() {
+    let cluster = Cluster::start(3).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let ([old, new, other], network) = (cluster.roles::<3>().await, &cluster.network);
+    // Only `new` gets the entry, and it does not learn of the commit.
+    network.hold(old, other, true);
+    network.hold(new, old, true);
+    let acknowledge = async {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        network.hold(old, new, true);
+        network.hold(new, old, false);
+    };
+    let (revision, ()) = join(cluster.server(old).put("a", "x"), acknowledge).await;
+    assert!(cluster.store(new).revision() < revision);
+    // The first commit of the new term waits for this disk. The confirmation of a read does not.
+    cluster.server(other).sync_time.send_replace(Duration::from_millis(100));
+    network.cut(old, true);
+    assert_eq!(join_all([new, other].map(|id| get_at_last(cluster.server(id), "a"))).await, ["x", "x"]);
+}
+
+/// Guards against a write that reaches a range's former owner, and is evaluated there.
+#[tokio::test(start_paused = true)]
+async fn a_write_that_is_routed_by_outdated_ranges_ends_at_the_new_owner() {
+    let cluster = settled().await;
+    // The former owner is first the home group, and then group 1.
+    for (key, owner) in [("a", 1), ("b", 2)] {
+        cluster.network.hold(1, 3, true);
+        cluster.store(1).range_change(to(key, owner)).await.expect("moved");
+        cluster.store(2).linearizable_barrier().await.expect("it knows of the move");
+        let release = async {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            cluster.network.hold(1, 3, false);
+        };
+        join(cluster.server(3).put(key, "x"), release).await;
+        assert_eq!(cluster.store(3).groups().expect("they are known")[owner as usize].txns, 1, "{key}");
+    }
+}
+
+/// Guards against a commit that never gets its revision, because it was reported to a lost home leader.
+#[tokio::test(start_paused = true)]
+async fn a_new_home_leader_cuts_what_was_reported_to_its_predecessor() {
+    let cluster = settled().await;
+    cluster.network.cut(1, true);
+    assert_eq!(cluster.server(2).put("b", "x").await, 2);
+}
+
+/// Guards against a group's leader that accepts a write by permissions that have been revoked since.
+#[tokio::test(start_paused = true)]
+async fn a_change_of_permissions_follows_the_writes_of_a_leader_that_has_not_heard_of_it() {
+    let cluster = settled().await;
+    add_user(cluster.store(1), "bob", &[(Access::ReadWrite, "b", "c")]).await;
+    enable_auth(cluster.store(1)).await;
+    cluster.store(2).linearizable_barrier().await.expect("it has the user");
+    let (bob, pause) = (as_user(cluster.store(2), "bob"), Duration::from_millis(100));
+    cluster.network.hold(1, 2, true);
+    let change = AuthChange::RevokePermission { role: "bob".into(), key: bytes("b"), range_end: bytes("c") };
+    let write = async {
+        tokio::time::sleep(pause).await;
+        bob.put(put("b", "x")).await.expect("it is still permitted").revision
+    };
+    let release = async {
+        tokio::time::sleep(2 * pause).await;
+        cluster.network.hold(1, 2, false);
+    };
+    let (changed, written, ()) = join3(cluster.store(1).auth_change(change), write, release).await;
+    assert_eq!((written, changed.expect("revoked").revision), (2, 2));
 }

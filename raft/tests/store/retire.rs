@@ -242,3 +242,19 @@ async fn what_cannot_be_retired_is_rejected_with_the_reason() {
     assert_eq!(server.store.range_change(to("b", 1)).await, Err(Error::GroupNotFound));
     assert_eq!(server.store.group_lead(1, 0).await, Err(Error::GroupNotFound));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_retired_group_keeps_its_log_until_the_retirement_is_flushed() {
+    let server = open_divided(&MemoryDisk::new()).await;
+    let is_kept = || server.store.engine().log().groups().contains(&1);
+    server.upkeep.send_replace(false);
+    server.put("b", "x").await;
+    server.store.group_retire(1).await.expect("accepted");
+    server.put("a", "x").await;
+    compact(&server).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!((stage(&server.store, 1), is_kept()), (None, true), "a restart would replay its entries");
+    server.upkeep.send_replace(true);
+    server.store.defragment().await.expect("flushed");
+    eventually("its log has ended", || !is_kept()).await;
+}

@@ -199,3 +199,32 @@ impl AppliedState {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use engine::KeyRange;
+
+    use super::*;
+    use crate::replica::StateWriter;
+    use crate::state::Moved;
+
+    #[test]
+    fn a_move_that_is_being_indexed_invalidates_reads_before_its_epoch_is_published() {
+        let writer = StateWriter::new(HomeState::default(), 1, Vec::new());
+        {
+            let mut state = writer.lock();
+            state.sets.epoch = 1;
+            state.sets.moved.push_back(Moved {
+                keys: KeyRange::all(),
+                from: 0,
+                to: 1,
+                revision: 1,
+                epoch: 1,
+            });
+        }
+        let applied = writer.reader();
+        assert_eq!((applied.moved_since(1, 0), applied.placement().sets.epoch), (Some(1), 0));
+        writer.publish_ranges();
+        assert_eq!(applied.placement().sets.epoch, 1);
+    }
+}

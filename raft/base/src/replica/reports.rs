@@ -80,3 +80,22 @@ impl Reports {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_report_moves_nothing_back_and_each_lock_is_in_one_cut() {
+        let reports = Reports::default();
+        let place = |index| Place { index, ..Place::default() };
+        let lock = |index| (index, TxnId { number: index, ..TxnId::default() });
+        reports.record(&Report { group: 2, committed: place(9), locks: vec![lock(8)] });
+        reports.record(&Report { group: 2, committed: place(5), locks: vec![lock(5)] });
+        assert_eq!(reports.committed(2), Some(place(9)));
+        for (from, to, want) in [(0, 5, 5), (5, 9, 8)] {
+            let cut = Cut { group: 2, from: place(from), to: place(to) };
+            assert_eq!(Vec::from_iter(reports.locks_in(&cut).map(|txn| txn.number)), [want]);
+        }
+    }
+}

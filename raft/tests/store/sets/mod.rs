@@ -14,6 +14,7 @@ mod moves;
 mod offline;
 mod outages;
 mod quotas;
+mod races;
 mod space;
 mod stores;
 mod watches;

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use engine::Engine;
 use futures_util::future::try_join_all;
+use raft::request::RangeChange;
 use raft::{Store, StoreConfig};
 
 use super::{grow, six, unstarted, until};
 use crate::harness::cluster::Cluster;
-use crate::harness::{config, put, small};
+use crate::harness::{bytes, config, put, puts, small};
 
 /// Overwrites keys under `prefix` with more data than the log retains, and compacts.
 async fn outrun(cluster: &Cluster, prefix: &str) {
@@ -58,6 +59,45 @@ async fn the_home_log_is_kept_for_a_set_without_a_majority() {
     outrun(&cluster, "a").await;
     cluster.serve_all(4..=6).await;
     assert_eq!(cluster.server(1).get("z", 0).await.unwrap().value, "kept");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_home_log_is_kept_until_a_majority_of_each_set_has_applied_it() {
+    let mut cluster = with_short_logs().await;
+    cluster.server(1).put("z", "first").await;
+    cluster.kill(4).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    cluster.server(1).put("z", "missed").await;
+    cluster.kill(6).await;
+    // Members 4 and 5 acknowledge the home log, but member 4 waits at the cut of the write that it missed.
+    cluster.network.separate(4, &[5], true);
+    cluster.open(4).await;
+    outrun(&cluster, "a").await;
+    cluster.network.separate(4, &[5], false);
+    cluster.serve(6).await;
+    assert_eq!(cluster.server(6).get("z", 0).await.unwrap().value, "missed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_member_replays_each_write_by_the_holders_of_its_revision() {
+    let mut cluster = six().await;
+    cluster.store(1).range_change(RangeChange::Split(bytes("b"))).await.unwrap();
+    // The effects of these writes are in the home log.
+    let write = async || cluster.store(1).txn(puts(["a", "b", "z"], "x")).await.unwrap().revision;
+    write().await;
+    super::move_range(&cluster, "a", 2).await;
+    let compacted = write().await;
+    write().await;
+    super::move_range(&cluster, "a", 1).await;
+    let last = write().await;
+    // One move is below the compaction revision, and one above it.
+    cluster.store(1).compact(compacted).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    let members = cluster.store(1).member_add_to_set(crate::harness::cluster::member(7), 1).await.unwrap();
+    let id = cluster.expect(members);
+    cluster.join_and_serve(id).await;
+    let digest = |id| cluster.store(id).engine().digest(last).unwrap().step(usize::MAX).unwrap().unwrap();
+    assert_eq!((digest(id), cluster.store(id).metrics().keys), (digest(4), 1));
 }
 
 #[tokio::test(start_paused = true)]

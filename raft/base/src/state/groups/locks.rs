@@ -140,7 +140,10 @@ pub fn is_single(keys: &KeyRange) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use engine::batch::{Encoder, Header};
+
     use super::*;
+    use crate::state::{BodyAt, Effects, HomeState, Note};
 
     fn keys(start: &'static str, end: &'static str) -> KeyRange {
         let bytes = |text: &'static str| Bytes::from_static(text.as_bytes());
@@ -194,5 +197,19 @@ mod tests {
         let read: Locks =
             serde_json::from_str(&serde_json::to_string(&locks).expect("plain")).expect("read back");
         assert_eq!(read, locks);
+    }
+
+    #[test]
+    fn a_fence_ends_the_transactions_of_the_previous_one() {
+        let mut state = HomeState::default();
+        state.locks.stand(1, Lock { txn: TxnId::default(), keys: vec![keys("a", "")] }, &state.order);
+        state.locks.end(1, 0);
+        assert_eq!(state.locks.held().len(), 1);
+        let mut encoder = Encoder::new(64);
+        encoder.note(&Note::Fence.encode());
+        let fence = encoder.finish(&Header { fence_term: 1, ..Header::default() });
+        let at = BodyAt { segment: 0, offset: 0 };
+        state.apply((1, 1), fence, at, false, &mut Effects::default()).expect("well-formed");
+        assert_eq!(state.locks, Locks::default());
     }
 }

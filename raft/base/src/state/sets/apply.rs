@@ -232,3 +232,53 @@ impl Effects {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn txn(number: u64) -> TxnId {
+        TxnId { number, ..TxnId::default() }
+    }
+
+    /// A member of set 1, which has groups 2 and 3, after transaction 1 has moved all keys to group 2 at
+    /// revision 5. The only key has lease 7, which was open for no group.
+    fn moved() -> (HomeState, Effects) {
+        let (mut state, mut effects) = (HomeState::default(), Effects::default());
+        state.sets.groups.extend([(2, 1), (3, 1)]);
+        (state.own_set, state.revision) = (1, 5);
+        state.sets.apply(&SetNote::Queue { keys: KeyRange::all(), to: 2 }, 5);
+        let (keys, live) = (KeyRange::all(), vec![("a".into(), 7)]);
+        let slice = Slice { txn: txn(1), keys, group: 2, from: 0, to: 1, epoch: 0, live, bytes: 1 };
+        state.slice(&slice, &mut effects).expect("it is the next slice");
+        (state, effects)
+    }
+
+    #[test]
+    fn a_lease_is_open_wherever_its_keys_move_outside_the_first_set() {
+        let (mut state, _) = moved();
+        assert!(state.open_leases.is_open(7, 2), "between sets, by the leases of the rows");
+        assign(&state.sets, &mut state.ranges, &mut state.open_leases, &KeyRange::all(), 3);
+        assert!(state.open_leases.is_open(7, 3), "within a set, by those of the previous owner");
+    }
+
+    #[test]
+    fn the_rows_of_an_earlier_attempt_are_not_adopted() {
+        let (_, mut effects) = moved();
+        let value = Bytes::new();
+        let change = Change::Put { create: Some(2), version: 1, lease: 0, value, value_crc: 0, value_at: 0 };
+        let rows = [StoredOp { op: Op { key: "a".into(), old_lease: 0, change }, compression: None }];
+        for (number, adopted) in [(0, 0), (1, 1)] {
+            effects
+                .rows(txn(number), &[(2, 0)], &rows, BodyAt { segment: 0, offset: 0 })
+                .expect("they match");
+            assert_eq!(effects.transfer.as_ref().expect("it adopts").writes.len(), adopted);
+        }
+    }
+
+    #[test]
+    fn a_move_is_listed_until_a_compaction_above_its_revision() {
+        let (mut state, _) = moved();
+        assert_eq!([5, 6].map(|revision| state.sets.compact(revision)), [false, true]);
+    }
+}

@@ -522,7 +522,7 @@ mod tests {
     use tokio::sync::oneshot::Receiver;
 
     use super::*;
-    use crate::types::request::{Compare, CompareResult, CompareTarget, DeleteRange, Txn, TxnOp};
+    use crate::types::request::{Compare, CompareResult, CompareTarget, DeleteRange, Put, Txn, TxnOp};
     use crate::types::{Settled, Write};
 
     const TIMEOUT: Duration = Duration::from_secs(5);
@@ -664,5 +664,69 @@ mod tests {
         assert_eq!((across.withdraw_stalled(&layout).len(), across.running()), (2, 0));
         assert!(across.release(now).is_empty());
         assert!(matches!(across.release(now + TIMEOUT)[..], [Release::Reject(1, _)]));
+    }
+
+    fn attach(key: &'static str, lease: i64) -> Command {
+        Command::Write(Write::Put(Put { key: key.into(), lease, ..Put::default() }))
+    }
+
+    /// Submits `commands`, and starts those that need not wait. All but the writes lock the key `a`.
+    fn start(across: &mut Coordinator, layout: &Layout, commands: Vec<Command>) {
+        let now = Instant::now();
+        for command in commands {
+            across.submit(Caller::Member, command, vec![KeyRange::single(b"a")], None, now + TIMEOUT);
+        }
+        across.start_waiting(layout, now);
+    }
+
+    #[test]
+    fn a_revocation_excludes_the_users_of_its_lease_and_shares_keys_with_other_revocations() {
+        let revoke = Command::LeaseRevoke;
+        for (commands, running, why) in [
+            (vec![revoke(7), attach("b", 7)], 1, "the put would open the lease"),
+            (vec![attach("b", 7), revoke(7)], 1, "the put may yet attach its key"),
+            (vec![revoke(7), revoke(7)], 1, "the same lease"),
+            (vec![revoke(7), attach("b", 8)], 2, "a put with another lease"),
+            (vec![revoke(7), revoke(8)], 2, "each deletes only its own keys"),
+        ] {
+            let (mut across, layout, _) = idle();
+            start(&mut across, &layout, commands);
+            assert_eq!(across.running(), running, "{why}");
+        }
+    }
+
+    #[test]
+    fn a_second_phase_starts_first_and_keeps_the_locks_of_the_first_until_both_end() {
+        let (mut across, mut layout, now) = idle();
+        start(&mut across, &layout, vec![Command::LeaseRevoke(7), attach("b", 7), attach("c", 0)]);
+        across.start_next_phase(0, vec![KeyRange::single(b"b")]);
+        layout.open_leases.open(7, 2);
+        across.start_waiting(&layout, now);
+        let second = across.get(2).expect("it runs");
+        assert_eq!(second.revokes(), Some(7), "it is ahead of the put that waits for it");
+        assert!(second.lease_locks.contains(&2), "the lease was opened while it waited");
+        assert!(matches!(across.end(1).notes[..], [Note::Decide { number: 1, live: 0 }]));
+        let notes = across.end(2).notes;
+        assert!(matches!(notes[..], [Note::Decide { number: 0, .. }, Note::Decide { number: 2, live: 3 }]));
+    }
+
+    #[test]
+    fn a_group_without_keys_is_needed_for_the_lock_of_a_lease_and_as_the_target_of_a_move() {
+        let (mut across, mut layout, _) = idle();
+        layout.open_leases.open(7, 2);
+        let moving = Command::Range(RangeChange::Move { key: "a".into(), to: 3 });
+        start(&mut across, &layout, vec![Command::LeaseRevoke(7), moving]);
+        assert_eq!([2, 3, 4].map(|group| across.needs(group)), [true, true, false]);
+    }
+
+    #[test]
+    fn a_write_over_several_groups_opens_its_lease_outside_the_first_set() {
+        let (mut across, mut layout, _) = idle();
+        layout.sets.groups.insert(2, 1);
+        layout.ranges.assign(&KeyRange::single(b"z"), 2);
+        let put = |key: &'static str| TxnOp::Put(Put { key: key.into(), lease: 7, ..Put::default() });
+        let txn = Txn { compare: Vec::new(), success: vec![put("a"), put("z")], failure: Vec::new() };
+        start(&mut across, &layout, vec![Command::Write(Write::Txn(txn))]);
+        assert_eq!(across.get(0).expect("it runs").opens(&layout.sets), [(2, vec![7])]);
     }
 }
