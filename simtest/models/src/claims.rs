@@ -1,4 +1,4 @@
-//! A seeded model of shared claims (`docs/internals/groups.md`), apart from the model of ordering.
+//! A seeded model of shared claims (`docs/internals/groups.md`).
 //!
 //! Cross-group transactions read and write keys of two groups, while each group's own writes wait for locks.
 //! Lock requests arrive in any order, and a revocation locks further keys in a second phase. Nothing times

@@ -3,7 +3,7 @@
 //! instead of its keys.
 //!
 //! The home leader evaluates on rows that it has fetched, at any time after the locks. A group evaluates a
-//! write, which takes effect at a later cut. Logs, elections and timeouts are in the model of ordering.
+//! write, which takes effect at a later cut. Logs, elections and timeouts are left out.
 //!
 //! PROMISES
 //! * When a write takes effect, its keys are as it has read them.

@@ -1,4 +1,4 @@
-//! Small sets of keys, groups, leases or members.
+//! Small sets of keys or groups.
 
 use std::fmt;
 use std::ops::{BitAnd, BitOr, Sub};

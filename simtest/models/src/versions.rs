@@ -1,5 +1,4 @@
-//! An exhaustive model of raising the cluster version (`docs/operate/upgrade.md`), apart from the model of
-//! ordering.
+//! An exhaustive model of raising the cluster version (`docs/operate/upgrade.md`).
 //!
 //! Three members are added, stopped and started with either binary, in any order, while leaders try to raise
 //! the version and fail at any step. Some are founders that have yet to serve, and leaders do not wait for those.
