@@ -11,7 +11,7 @@ use crate::clock;
 use crate::load::process::{self, Processes};
 
 /// USER_HZ on current Linux systems.
-pub(crate) const TICKS_PER_SECOND: f64 = 100.0;
+const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The hardware and kernel, as reports state them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

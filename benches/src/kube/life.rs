@@ -116,9 +116,7 @@ impl Callers {
     /// Sleeps for a random time. Returns false if the run ends first.
     async fn wait(&self, from_ms: u64, to_ms: u64) -> bool {
         let millis = self.random.borrow_mut().random_range(from_ms..=to_ms);
-        tokio::time::timeout(crate::clock::real(Duration::from_millis(millis)), self.stop.wait())
-            .await
-            .is_err()
+        tokio::time::timeout(Duration::from_millis(millis), self.stop.wait()).await.is_err()
     }
 
     async fn event(&self) {

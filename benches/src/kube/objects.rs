@@ -81,7 +81,7 @@ impl Resource {
 }
 
 /// The resources that are written, in the order of their places.
-pub(crate) const WRITTEN: [Resource; 7] = [
+const WRITTEN: [Resource; 7] = [
     Resource::Leases,
     Resource::Nodes,
     Resource::Pods,
@@ -198,11 +198,6 @@ pub(crate) struct Objects(RefCell<Vec<Rc<Object>>>);
 impl Objects {
     pub(crate) fn add(&self, object: Rc<Object>) {
         self.0.borrow_mut().push(object);
-    }
-
-    /// Sorts the objects by key.
-    pub(crate) fn sort(&self) {
-        self.0.borrow_mut().sort_by(|a, b| a.key.cmp(&b.key));
     }
 
     pub(crate) fn len(&self) -> usize {

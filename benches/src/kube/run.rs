@@ -71,9 +71,8 @@ pub(crate) struct Options {
     pub(crate) server_pid: Option<Processes>,
 }
 
-/// Makes the objects that exist when a run begins, by resource. `objects_max` limits each resource but
-/// leases.
-fn population(cluster: &Cluster, names: &Names, objects_max: usize, random: &mut StdRng) -> Vec<Objects> {
+/// Makes the objects that exist when a run begins, by resource.
+fn population(cluster: &Cluster, names: &Names, random: &mut StdRng) -> Vec<Objects> {
     let events = f64::from(cluster.event_ttl_seconds) * cluster.churn * EVENTS_BY_POD as f64;
     let events = events.min(EVENTS_MAX) as usize;
     let custom = cluster.nodes * OTHERS_BY_NODE / CUSTOM_ONE_IN;
@@ -89,8 +88,7 @@ fn population(cluster: &Cluster, names: &Names, objects_max: usize, random: &mut
     .into_iter()
     .map(|(resource, count)| {
         let objects = Objects::default();
-        let is_lease = matches!(resource, Resource::Leases | Resource::Masters);
-        for _ in 0..if is_lease { count } else { count.min(objects_max) } {
+        for _ in 0..count {
             let object = names.object(resource, random);
             object.version.set(if resource == Resource::Pods { POD_READY } else { 0 });
             objects.add(object);
@@ -175,25 +173,8 @@ impl Filled {
     /// # Errors
     /// [`Failure`] of the first request that fails.
     pub(crate) async fn new(options: &Options, pause: Option<Duration>) -> Result<Self, Failure> {
-        Filled::fill(options, pause, None).await
-    }
-
-    /// A quick fill: all leases, and at most `objects_max` of each other resource. It is in key order, so few
-    /// transactions span raft groups.
-    pub(crate) async fn sparse(options: &Options, objects_max: usize) -> Result<Self, Failure> {
-        Filled::fill(options, None, Some(objects_max)).await
-    }
-
-    async fn fill(
-        options: &Options,
-        pause: Option<Duration>,
-        objects_max: Option<usize>,
-    ) -> Result<Self, Failure> {
         let (names, mut random) = (Names::new(), slot_random(options.seed, 0));
-        let objects = population(&options.cluster, &names, objects_max.unwrap_or(usize::MAX), &mut random);
-        if objects_max.is_some() {
-            objects.iter().for_each(Objects::sort);
-        }
+        let objects = population(&options.cluster, &names, &mut random);
         let contents = Rc::new(Contents::new(options.content, options.seed));
         let begun = clock::now();
         let mut connection = Connection::open(&options.endpoint).await?;
@@ -341,27 +322,6 @@ pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
 /// # Errors
 /// As [`run`].
 pub(crate) async fn run_filled(options: &Options, filled: Filled) -> Result<Report, Failure> {
-    Ok(run_between(options, filled, async || Ok(()), |(), _| ()).await?.0)
-}
-
-/// The counts at the end of the arrivals, before the wait for outstanding responses and events.
-pub(crate) struct Progress {
-    pub(crate) puts: u64,
-    /// Events of puts, summed over the API servers.
-    pub(crate) events: u64,
-}
-
-/// As [`run_filled`], with a call of `before` just before the first arrival, and of `after` just after the
-/// last.
-///
-/// # Errors
-/// As [`run`], and that of `before`.
-pub(crate) async fn run_between<B, A>(
-    options: &Options,
-    filled: Filled,
-    before: impl AsyncFnOnce() -> Result<B, Failure>,
-    after: impl FnOnce(B, Progress) -> A,
-) -> Result<(Report, A), Failure> {
     let (cluster, Filled { objects, names, contents, random, fill_nanos, .. }) = (&options.cluster, filled);
     wait_for_members(&options.endpoint).await?;
     let mut crowd = Crowd::gather(&shape(&options.endpoint, cluster.apiservers)).await?;
@@ -385,7 +345,6 @@ pub(crate) async fn run_between<B, A>(
     let lease = callers.grant(Resource::Events, cluster.event_ttl_seconds.into()).await;
     callers.event_lease.set(lease.ok_or(Failure::Transport("no lease for events".to_owned()))?);
 
-    let before = before().await?;
     let meter = Meter::start(options.server_pid.as_ref())?;
     let begun = clock::now();
     let connection = Connection::open(&options.endpoint).await?;
@@ -393,7 +352,6 @@ pub(crate) async fn run_between<B, A>(
     let newcomer = arrive(options, &callers, &mut crowd, &mut stretches).await;
     let tally = &callers.tally;
     let stamped = || crowd.seen.delivery.borrow().len();
-    let after = after(before, Progress { puts: tally.puts.get(), events: stamped() });
     crowd.settle(|| tally.in_flight.get() == 0, LOST_AFTER).await;
     let expected = || tally.puts.get() * cluster.apiservers as u64;
     crowd.settle(|| stamped() >= expected() && crowd.owed() == 0, LOST_AFTER).await;
@@ -413,7 +371,7 @@ pub(crate) async fn run_between<B, A>(
     for (reason, times) in newcomer.iter().flat_map(|crowd| crowd.seen.errors.borrow().clone()) {
         crowd.seen.error(format!("storm: {reason}"), times);
     }
-    Ok((Report::new(options, tally, &crowd, fill_nanos, seconds, stretches.ended, &used), after))
+    Ok(Report::new(options, tally, &crowd, fill_nanos, seconds, stretches.ended, &used))
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ impl Drop for ReservedCores {
 }
 
 /// The CPUs on which this process may run; at least one.
-pub(crate) fn allowed_cpus() -> Result<Vec<u32>, Failure> {
+fn allowed_cpus() -> Result<Vec<u32>, Failure> {
     let ranges = Status::from_file("/proc/self/status").ok().and_then(|status| status.cpus_allowed_list);
     let ranges =
         ranges.ok_or(Failure::Usage("cannot read the allowed CPUs from /proc/self/status".to_owned()))?;

@@ -12,7 +12,7 @@ use crate::compare::machine::Others;
 use crate::load::report::Latency;
 
 /// The quota is larger than what any load writes.
-pub(super) const QUOTA_MIB: u64 = 64 << 10;
+const QUOTA_MIB: u64 = 64 << 10;
 
 /// Runs each load once on a cluster of this shape.
 pub(super) async fn run(
@@ -28,7 +28,7 @@ pub(super) async fn run(
     for (load, rate) in [(Load::Updates, rate), (Load::Watched, rate)].into_iter().chain(per_set) {
         let count = if load == Load::Watched { WATCHERS } else { 0 };
         let watchers =
-            Watchers::start((0..count).map(|n| cluster.endpoint(n * shape.members / count)), false).await?;
+            Watchers::start((0..count).map(|n| cluster.endpoint(n * shape.members / count))).await?;
         let [mut before, mut after] = [(); 2].map(|()| vec![Usage::default(); shape.members]);
         cluster.add_metrics(&mut before)?;
         cluster.add_cpu(&mut before)?;

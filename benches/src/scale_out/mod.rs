@@ -1,12 +1,11 @@
 //! Scale-out: clusters of several sizes in replica sets of three, on one machine. Only one cluster runs at a
 //! time.
 //!
-//! In real time, more members on the same cores are not faster, but each does less: [`cost`] measures a
-//! write's cost to the busiest member, and [`capacity`] the data that fits into equal quotas. [`slow`]
-//! emulates a core for each member, and measures rates.
+//! More members on the same cores are not faster, but each does less: [`cost`] measures a write's cost to the
+//! busiest member, and [`capacity`] the data that fits into equal quotas.
 //!
 //! Reading order: [`results`], [`cluster`], [`updates`] (the load), [`watchers`], [`cost`], [`capacity`],
-//! [`page`], [`plot`], [`slow`].
+//! [`page`], [`plot`].
 
 mod capacity;
 pub(crate) mod cluster;
@@ -14,7 +13,6 @@ mod cost;
 pub(crate) mod page;
 pub(crate) mod plot;
 pub(crate) mod results;
-pub(crate) mod slow;
 mod updates;
 mod watchers;
 
@@ -27,7 +25,7 @@ use crate::cli::{ScaleOutArgs, ScaleOutCase};
 use crate::client::Failure;
 use crate::compare::machine::{Machine, load_average};
 
-/// Runs the real-time cases of `args` with the binary `keelson`.
+/// Runs the cases of `args` with the binary `keelson`.
 ///
 /// # Errors
 /// [`Failure::Usage`] if the options do not fit this machine. Failures of a cluster are in the results.
@@ -80,7 +78,7 @@ fn version(keelson: &Path) -> Result<String, Failure> {
 fn record<T>(
     outcome: Result<T, Failure>,
     case: &str,
-    shape: impl std::fmt::Display,
+    shape: Shape,
     failures: &mut Vec<String>,
 ) -> Result<Option<T>, Failure> {
     match outcome {

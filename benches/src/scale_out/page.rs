@@ -21,8 +21,7 @@ pub(crate) fn page(results: &Results, has_plot: bool, previous: &str) -> String 
          Measured with `keelson-load scale-out` on {machine}. {version}. Load average at the end: \
          {load_average:.1}.\n\n\
          All members and the load generator share this machine's cores and disk, so a larger cluster is not faster here. The figures \
-         show how much each member does and holds. [Rates by cluster size](scale-out-rates.md) emulates members on machines of their own. \
-         See [Scale out with replica sets](../operate/sets.md).\n"
+         show how much each member does and holds. See [Scale out with replica sets](../operate/sets.md).\n"
     );
     if !results.flags.is_empty() {
         out += &format!("\nMembers ran with `{}`.\n", results.flags.join(" "));

@@ -62,11 +62,7 @@ impl<'a> Updates<'a> {
 }
 
 /// Puts every key once.
-pub(super) async fn create_keys(
-    connection: &mut Connection,
-    keys: &Keys,
-    values: &Values,
-) -> Result<(), Failure> {
+async fn create_keys(connection: &mut Connection, keys: &Keys, values: &Values) -> Result<(), Failure> {
     let mut random = slot_random(0, 0);
     for first in (0..keys.count).step_by(TXN_KEYS as usize) {
         put_all(connection, keys, first..(first + TXN_KEYS).min(keys.count), values, &mut random).await?;
