@@ -135,11 +135,6 @@ pub(super) fn apply_effects(engine: &Engine, mut effects: Effects, revision: i64
     }
 }
 
-/// The log location of an entry's body.
-pub(super) fn body_at(entry: &Entry) -> BodyAt {
-    BodyAt { segment: entry.segment, offset: entry.body_offset }
-}
-
 /// Starts a memtable flush that records `applied` and `state`. Advancing the iterator runs one step of the
 /// flush, or of the merges that follow it.
 pub(super) fn flush_steps(

@@ -14,7 +14,9 @@ use super::narrow::with_values;
 use super::piece::{Origin, Piece, StoredChange};
 use super::sources::Sources;
 use crate::replica::EventHolders;
-use crate::state::{Cut, HistoryPoint, KeyChange, LargeChange, Note, SetNote};
+use crate::state::{
+    Cut, CutCursor, GroupItem, HistoryPoint, KeyChange, LargeChange, Note, Numbering, next_group_item,
+};
 use crate::types::{Error, HOME, Result};
 
 /// Log of another group that is read in one go, bytes.
@@ -92,8 +94,9 @@ pub(super) fn read(
                         Note::Part => break,
                         Note::PartsEnd { first, keys } => end_of_parts = Some((first, keys)),
                         Note::Cuts(cuts) => {
-                            for cut in cuts {
-                                found.add_cut(&holders, &cut, &mut at.revision)?;
+                            for cursor in (Numbering { after: at.revision, cuts }).cursors() {
+                                at.revision = cursor.end;
+                                found.add_cut(&holders, cursor)?;
                             }
                             break;
                         }
@@ -133,35 +136,31 @@ impl Found<'_> {
         Ok(())
     }
 
-    /// Adds what a cut has given revisions to, and advances `revision` past them.
-    fn add_cut(&mut self, holders: &EventHolders, cut: &Cut, revision: &mut i64) -> Result<()> {
-        if cut.revisions() == 0 || *revision + cut.revisions() < self.from || !holders.has_group(cut.group) {
-            *revision += cut.revisions();
+    /// Adds what a cut has given revisions to.
+    fn add_cut(&mut self, holders: &EventHolders, mut cursor: CutCursor) -> Result<()> {
+        let Cut { group, to, .. } = cursor.cut;
+        if cursor.cut.revisions() == 0 || cursor.end < self.from || !holders.has_group(group) {
             return Ok(());
         }
-        let (mut place, mut ops) = (cut.from, Vec::new());
-        while place.index < cut.to.index {
-            let entries =
-                self.sources.engine.log().entries(cut.group, place.index + 1, cut.to.index + 1, CUT_BYTES)?;
-            if entries.first().is_none_or(|entry| entry.index != place.index + 1) {
-                return Err(missing(self.sources, self.from, place.index + 1));
+        let malformed = |index: u64| {
+            move |error: Malformed| Error::Storage(format!("entry {index} of group {group}: {error}"))
+        };
+        let mut ops = Vec::new();
+        while let Some(index) = cursor.next_index().map_err(malformed(to.index))? {
+            let entries = self.sources.engine.log().entries(group, index, to.index + 1, CUT_BYTES)?;
+            if entries.first().is_none_or(|entry| entry.index != index) {
+                return Err(missing(self.sources, self.from, index));
             }
             for entry in entries {
-                let malformed = |error: Malformed| {
-                    Error::Storage(format!("entry {} of group {}: {error}", entry.index, cut.group))
-                };
-                let passed = place.pass((entry.term, entry.index), &entry.body).map_err(malformed)?;
-                let Some(mut decoder) = passed else { continue };
-                while let Some(item) = decoder.next_stored(&mut ops).map_err(malformed)? {
-                    if let Item::Note(note) = item {
-                        if let Note::Set(SetNote::Rows { .. }) = Note::decode(&note).map_err(malformed)? {
-                            // The rows of a move take no revision.
-                            decoder.next_stored(&mut ops).map_err(malformed)?;
-                        }
-                        continue;
+                let failed = malformed(entry.index);
+                let passed = cursor.place.pass((entry.term, entry.index), &entry.body).map_err(failed)?;
+                let Some(mut batch) = passed else { continue };
+                while let Some(item) =
+                    next_group_item(&mut batch, &mut cursor.revision, &mut ops).map_err(failed)?
+                {
+                    if matches!(item, GroupItem::Txn) {
+                        self.add(cursor.revision, &ops, |_| true)?;
                     }
-                    *revision += 1;
-                    self.add(*revision, &ops, |_| true)?;
                 }
             }
         }

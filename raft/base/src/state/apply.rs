@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use engine::Revision;
-use engine::batch::{Change, Decoder, Header, Item, Malformed, StoredOp};
+use engine::batch::{Change, Decoder, Header, Item, KIND_BATCH, Malformed, StoredOp};
 
 use super::change::LargeChange;
 use super::effects::{BodyAt, Effects, PartsEffect};
@@ -143,6 +143,20 @@ impl HomeState {
             effects.parts = Some(PartsEffect::Void);
         }
         Ok(Some(header))
+    }
+
+    /// Applies an entry of any kind, for a reader that needs no events.
+    ///
+    /// # Errors
+    /// As [`HomeState::apply`].
+    pub fn replay(&mut self, id: (u64, u64), body: Bytes, at: BodyAt) -> Result<Effects, Malformed> {
+        let mut effects = Effects::default();
+        if body.first() == Some(&KIND_BATCH) {
+            self.apply(id, body, at, false, &mut effects)?;
+        } else {
+            self.skip(id);
+        }
+        Ok(effects)
     }
 
     /// Skips a raft-internal entry, which does not change the state.

@@ -1,14 +1,13 @@
 //! Applies cuts, which assign revisions to the transactions that other groups have committed.
 
 use engine::Revision;
-use engine::batch::{Decoder, Item, Malformed};
-use engine::log::GroupId;
+use engine::batch::Malformed;
+use engine::log::Entry;
 
-use super::effects::{BodyAt, Effects, Numbering};
+use super::effects::{BodyAt, Effects};
 use super::groups::Cut;
 use super::home::{GroupState, HomeState};
-use super::note::Note;
-use super::sets::SetNote;
+use super::numbering::{CutCursor, GroupItem, Numbering, next_group_item};
 
 impl HomeState {
     /// Assigns revisions to the transactions that other groups have committed.
@@ -31,44 +30,37 @@ impl HomeState {
         Ok(Numbering { after, cuts })
     }
 
-    /// Applies a batch of another group, whose transactions get the revisions after `revision`. Returns the last revision.
+    /// Applies the `entry` at [`CutCursor::next_index`]. Returns whether it is a valid batch.
     ///
     /// # Errors
     /// [`Malformed`] if the batch has an item that is invalid in such a group's log.
     pub fn number(
         &mut self,
-        group: GroupId,
-        mut batch: Decoder,
-        mut revision: i64,
-        at: BodyAt,
+        cursor: &mut CutCursor,
+        entry: &Entry,
         want_events: bool,
         effects: &mut Effects,
-    ) -> Result<i64, Malformed> {
+    ) -> Result<bool, Malformed> {
+        let Some(mut batch) = cursor.place.pass((entry.term, entry.index), &entry.body)? else {
+            return Ok(false);
+        };
+        let (group, at, mut ops) = (cursor.cut.group, BodyAt::of(entry), Vec::new());
         effects.dictionaries |= self.dictionaries.pass(group, batch.header().s0_seen);
-        let mut ops = Vec::new();
-        while let Some(item) = batch.next_stored(&mut ops)? {
+        while let Some(item) = next_group_item(&mut batch, &mut cursor.revision, &mut ops)? {
             match item {
-                Item::Txn => {
-                    revision += 1;
+                GroupItem::Txn => {
                     for (sub, op) in ops.iter().enumerate() {
                         let sub = u32::try_from(sub)
                             .map_err(|_| Malformed("too many operations in a transaction"))?;
-                        effects.write(Revision { main: revision, sub }, op, at, want_events);
+                        effects.write(Revision { main: cursor.revision, sub }, op, at, want_events);
                     }
                 }
-                Item::Note(bytes) => match Note::decode(&bytes)? {
-                    Note::Fence | Note::Mark => {}
-                    Note::Lock(_) | Note::LeaseLock { .. } if self.follows_keys_alone => {}
-                    Note::Lock(lock) => self.locks.stand(group, lock, &self.order),
-                    Note::LeaseLock { txn, id } => self.locks.stand_on_lease(group, txn, id, &self.order),
-                    Note::Set(SetNote::Rows { txn, modified }) => {
-                        batch.next_stored(&mut ops)?;
-                        effects.rows(txn, &modified, &ops, at)?;
-                    }
-                    _ => return Err(Malformed("note is valid only in the home group")),
-                },
+                GroupItem::Rows { txn, modified } => effects.rows(txn, &modified, &ops, at)?,
+                GroupItem::Lock(_) | GroupItem::LeaseLock { .. } if self.follows_keys_alone => {}
+                GroupItem::Lock(lock) => self.locks.stand(group, lock, &self.order),
+                GroupItem::LeaseLock { txn, id } => self.locks.stand_on_lease(group, txn, id, &self.order),
             }
         }
-        Ok(revision)
+        Ok(true)
     }
 }

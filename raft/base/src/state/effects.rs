@@ -7,12 +7,12 @@ use crate::types::TxnId;
 use bytes::Bytes;
 use engine::batch::{Change, StoredOp};
 use engine::compression::{Compression, Dictionary};
-use engine::log::GroupId;
+use engine::log::{Entry, GroupId};
 use engine::{Engine, Revision, Space, Write};
 
 use super::attachments::attachment;
 use super::change::{KeyChange, LargeChange, StoredChanges, created};
-use super::groups::Cut;
+use super::numbering::Numbering;
 
 /// The location of an entry's body in this member's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +21,12 @@ pub struct BodyAt {
     pub segment: u32,
     /// Offset of the body's first byte.
     pub offset: u32,
+}
+
+impl BodyAt {
+    pub fn of(entry: &Entry) -> Self {
+        BodyAt { segment: entry.segment, offset: entry.body_offset }
+    }
 }
 
 /// A batch's effect on a multi-part transaction.
@@ -32,14 +38,6 @@ pub enum PartsEffect {
     End { ops: u32, change: LargeChange },
     /// The transaction is aborted.
     Void,
-}
-
-/// The cuts of a batch, which assign revisions to other groups' transactions.
-#[derive(Debug)]
-pub struct Numbering {
-    /// The last revision before the cuts.
-    pub after: i64,
-    pub cuts: Vec<Cut>,
 }
 
 /// The rows of a slice that this member adopts or releases.

@@ -4,8 +4,8 @@
 //!   `dictionaries`, `forks` and `successor`.
 //! * `note` defines notes: logged changes of state other than keys, such as leases and users.
 //! * `order` decides whether a committed batch is valid.
-//! * `apply` applies a home log entry. It uses `apply_note` for notes, and `apply_cut` to assign revisions to
-//!   other groups' writes.
+//! * `apply` applies a home log entry. It uses `apply_note` for notes, and `apply_cut` for other groups' writes.
+//! * `numbering` assigns revisions to those writes, for every reader of the log.
 //! * `effects` and `change` define the resulting engine writes and watch events.
 //! * `attachments` defines the index from leases to their keys. `expiry` finds expired leases on the leader.
 //! * `retire` defines the stages of removing a raft group.
@@ -28,6 +28,7 @@ mod home;
 mod id_map;
 mod lease;
 mod note;
+mod numbering;
 mod order;
 mod retire;
 mod sets;
@@ -38,7 +39,7 @@ pub use auth::Auth;
 pub use change::{CHANGE_OVERHEAD, KeyChange, LargeChange, Previous, PutChange, StoredChanges};
 pub(crate) use dictionaries::Dictionaries;
 pub use dictionaries::DictionaryNote;
-pub use effects::{BodyAt, Effects, Numbering, PartsEffect};
+pub use effects::{BodyAt, Effects, PartsEffect};
 pub use expiry::ExpiringLeases;
 pub use forks::is_fork_id;
 pub use groups::{BEFORE, Cut, Latches, OpenLeases, Place, Placed, Ranges, is_single, meet, number};
@@ -47,6 +48,7 @@ pub(crate) use home::GroupState;
 pub use home::HomeState;
 pub use lease::{Lease, Leases, TTL_SECONDS_MAX};
 pub use note::Note;
+pub use numbering::{CutCursor, GroupItem, Numbering, next_group_item};
 pub use order::Order;
 pub use sets::{Moved, Placement, SetNote, Sets, Slice, assign};
 pub use successor::{Policies, Predecessor, Source};

@@ -12,11 +12,11 @@
 
 use std::io;
 
-use engine::batch::{KIND_BATCH, Malformed};
+use engine::batch::Malformed;
 use engine::log::{Entry, GroupId};
 
 use super::log_store::LogView;
-use crate::state::{BodyAt, Effects, HomeState, Place};
+use crate::state::{BodyAt, HomeState, Place};
 use crate::types::HOME;
 
 /// Logs the entries after the state `kept` that will be discarded, per group and in total. `others` has each
@@ -88,13 +88,8 @@ fn report_group(
 }
 
 fn pass(state: &mut HomeState, entry: Entry) -> Result<(), Malformed> {
-    let place = (entry.term, entry.index);
-    if entry.body.first() != Some(&KIND_BATCH) {
-        state.skip(place);
-        return Ok(());
-    }
-    let at = BodyAt { segment: entry.segment, offset: entry.body_offset };
-    state.apply(place, entry.body, at, false, &mut Effects::default()).map(drop)
+    let at = BodyAt::of(&entry);
+    state.replay((entry.term, entry.index), entry.body, at).map(drop)
 }
 
 /// Passes each entry after raft index `last` to `each`; returns how many there are.

@@ -98,7 +98,7 @@ pub(super) fn record_of(group: GroupId, entry: EntryOf<TypeConfig>) -> std::io::
 
 /// Converts a stored log entry to an openraft entry.
 pub(super) fn entry_of(stored: engine::log::Entry) -> std::io::Result<EntryOf<TypeConfig>> {
-    let at = BodyAt { segment: stored.segment, offset: stored.body_offset };
+    let at = BodyAt::of(&stored);
     let payload = payload_of(stored.body, Some(at), stored.index)?;
     Ok(Entry { log_id: log_id(stored.term, stored.index), payload })
 }

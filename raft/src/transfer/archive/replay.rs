@@ -11,8 +11,8 @@ use engine::log::{Entry, GroupId};
 use sorted::VecMap;
 
 use super::READ_BYTES;
-use crate::state::{Cut, Effects, HomeState, Note, Numbering, SetNote};
-use crate::transfer::loader::{apply_effects, body_at};
+use crate::state::{BodyAt, Cut, CutCursor, Effects, HomeState, Note, Numbering, SetNote};
+use crate::transfer::loader::apply_effects;
 use crate::types::{Error, Result};
 
 /// Entries of groups other than home that were read, and have no revisions yet.
@@ -39,8 +39,10 @@ impl Replay<'_> {
             }
         }
         let mut effects = pass(self.state, entry).map_err(|error| malformed(entry, error))?;
-        if let Some(numbering) = effects.numbering.take() {
-            self.number(numbering, &present, &mut effects)?;
+        for cursor in effects.numbering.take().into_iter().flat_map(Numbering::cursors) {
+            if present.contains(&cursor.cut.group) {
+                self.number(cursor, &mut effects)?;
+            }
         }
         effects.add_dictionaries_to(self.engine);
         apply_effects(self.engine, effects, self.state.revision, 0);
@@ -78,33 +80,19 @@ impl Replay<'_> {
             || self.engine.log().entries(*group, to.index, to.index + 1, READ_BYTES)?.iter().any(is_last))
     }
 
-    /// Adds to `effects` the writes that the cuts cover. Cuts of groups that are not in `present` only
-    /// advance the revision.
-    fn number(&mut self, numbering: Numbering, present: &[GroupId], effects: &mut Effects) -> Result<()> {
-        let mut revision = numbering.after;
-        for cut in numbering.cuts {
-            if !present.contains(&cut.group) {
-                revision += cut.revisions();
+    /// Adds to `effects` the writes that a cut covers.
+    fn number(&mut self, mut cursor: CutCursor, effects: &mut Effects) -> Result<()> {
+        let group = cursor.cut.group;
+        let mismatch = |error: Malformed| Error::Storage(format!("group {group}: {error}"));
+        let ahead = self.ahead.entry(group).or_default();
+        while let Some(index) = cursor.next_index().map_err(mismatch)? {
+            let Some(entry) = ahead.pop_front() else {
+                *ahead = read(self.engine, group, index)?.into();
                 continue;
-            }
-            let (mut place, mut ahead) = (cut.from, self.ahead.remove(&cut.group).unwrap_or_default());
-            while place.index < cut.to.index {
-                let Some(entry) = ahead.pop_front() else {
-                    ahead = read(self.engine, cut.group, place.index + 1)?.into();
-                    continue;
-                };
-                let failed = |error| malformed(&entry, error);
-                if let Some(batch) = place.pass((entry.term, entry.index), &entry.body).map_err(failed)? {
-                    revision = self
-                        .state
-                        .number(cut.group, batch, revision, body_at(&entry), false, effects)
-                        .map_err(failed)?;
-                }
-            }
-            if place != cut.to {
-                return Err(Error::Storage(format!("a cut does not match the log of group {}", cut.group)));
-            }
-            self.ahead.insert(cut.group, ahead);
+            };
+            self.state
+                .number(&mut cursor, &entry, false, effects)
+                .map_err(|error| malformed(&entry, error))?;
         }
         Ok(())
     }
@@ -122,13 +110,7 @@ pub(super) fn read(engine: &Engine, group: GroupId, from: u64) -> Result<Vec<Ent
 
 /// Applies a home entry to `state`.
 pub(super) fn pass(state: &mut HomeState, entry: &Entry) -> std::result::Result<Effects, Malformed> {
-    let (place, mut effects) = ((entry.term, entry.index), Effects::default());
-    if is_batch(entry) {
-        state.apply(place, entry.body.clone(), body_at(entry), false, &mut effects)?;
-    } else {
-        state.skip(place);
-    }
-    Ok(effects)
+    state.replay((entry.term, entry.index), entry.body.clone(), BodyAt::of(entry))
 }
 
 pub(super) fn is_batch(entry: &Entry) -> bool {

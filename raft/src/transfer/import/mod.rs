@@ -39,7 +39,7 @@ use engine::compression::{Compression, CompressionOptions, Compressor};
 use engine::disk::Disk;
 use engine::{Applied, Engine, Options, Revision, Scratch, Space, Write};
 
-use super::loader::{LOAD_BYTES, Loader, append_entries, body_at, flush_steps, without_preallocation};
+use super::loader::{LOAD_BYTES, Loader, append_entries, flush_steps, without_preallocation};
 use crate::consensus::{StoredState, founding};
 use crate::local::identity::Identity;
 use crate::read::GrantedLease;
@@ -410,7 +410,7 @@ impl Import {
         if !self.has_history {
             self.stored.home.skip((TERM, index));
         }
-        Ok(body_at(&written[0]))
+        Ok(BodyAt::of(&written[0]))
     }
 
     /// Records a key's new lease (`None` for a deletion). Returns its previous lease; `None` if the key did

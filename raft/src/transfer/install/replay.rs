@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use engine::batch::KIND_BATCH;
+use engine::batch::Malformed;
 use engine::log::{Entry, GroupId};
 use sorted::VecMap;
 
@@ -19,8 +19,7 @@ use super::inventory::EntryId;
 use super::requests::{IN_FLIGHT_MAX, Requests};
 use super::target::Target;
 use super::{Failure, malformed};
-use crate::state::{BodyAt, Effects, HistoryPoint, HistoryStart, HomeState, Numbering, Place};
-use crate::transfer::loader::body_at;
+use crate::state::{BodyAt, Cut, Effects, HistoryPoint, HistoryStart, HomeState, Numbering, Place};
 use crate::types::HOME;
 
 type Result<T> = std::result::Result<T, Failure>;
@@ -66,7 +65,7 @@ impl Replay<'_> {
             }
             for entry in self.target.continue_log(HOME, from, std::mem::take(&mut fetched)).await? {
                 let mut effects =
-                    self.apply((entry.term, entry.index), entry.body.clone(), body_at(&entry))?;
+                    self.apply((entry.term, entry.index), entry.body.clone(), BodyAt::of(&entry))?;
                 if let Some(numbering) = effects.numbering.take() {
                     self.number(numbering, &mut effects).await?;
                 }
@@ -123,38 +122,23 @@ impl Replay<'_> {
 
     /// Applies an entry of the home log to the state.
     fn apply(&mut self, place: EntryId, body: Bytes, at: BodyAt) -> Result<Effects> {
-        let mut effects = Effects::default();
-        if body.first() == Some(&KIND_BATCH) {
-            let applied = self.state.apply(place, body, at, false, &mut effects);
-            applied.map_err(|error| malformed(&format!("entry {}: {error}", place.1)))?;
-        } else {
-            self.state.skip(place);
-        }
-        Ok(effects)
+        self.state.replay(place, body, at).map_err(|error| malformed(&format!("entry {}: {error}", place.1)))
     }
 
     /// Applies the entries that the cuts assign revisions to.
     async fn number(&mut self, numbering: Numbering, effects: &mut Effects) -> Result<()> {
-        let mut revision = numbering.after;
-        for cut in numbering.cuts {
-            if !self.home.is_local(cut.group) {
-                revision += cut.revisions();
+        for mut cursor in numbering.cursors() {
+            let Cut { group, to, .. } = cursor.cut;
+            if !self.home.is_local(group) {
                 continue;
             }
-            let mut place = cut.from;
-            while place.index < cut.to.index {
-                let entry = self.next(cut.group, place.index + 1, cut.to).await?;
-                let wrong =
-                    |error| malformed(&format!("entry {} of group {}: {error}", entry.index, cut.group));
-                let batch = place.pass((entry.term, entry.index), &entry.body).map_err(wrong)?;
-                if let Some(batch) = batch {
-                    let numbered =
-                        self.state.number(cut.group, batch, revision, body_at(&entry), false, effects);
-                    revision = numbered.map_err(wrong)?;
-                }
-            }
-            if place != cut.to {
-                return Err(malformed("cut does not match its group's log"));
+            let wrong =
+                |index: u64, error: Malformed| malformed(&format!("entry {index} of group {group}: {error}"));
+            while let Some(index) = cursor.next_index().map_err(|error| wrong(to.index, error))? {
+                let entry = self.next(group, index, to).await?;
+                self.state
+                    .number(&mut cursor, &entry, false, effects)
+                    .map_err(|error| wrong(index, error))?;
             }
         }
         Ok(())

@@ -17,10 +17,8 @@ use super::{Failure, IndexRow, Row, files, malformed};
 use crate::consensus::StoredState;
 use crate::local::COPY_SUFFIX;
 use crate::replica::{Indexes, position_of};
-use crate::state::{Effects, attachment};
-use crate::transfer::loader::{
-    Loader, append_entries, append_records, apply_effects, body_at, without_preallocation,
-};
+use crate::state::{BodyAt, Effects, attachment};
+use crate::transfer::loader::{Loader, append_entries, append_records, apply_effects, without_preallocation};
 use crate::types::{HOME, codec};
 
 type Result<T> = std::result::Result<T, Failure>;
@@ -259,7 +257,7 @@ impl Target {
             let writes = loader.take(|values| {
                 index += 1;
                 append_entries(engine.log(), HOME, index, vec![(VALUES_TERM, values)])
-                    .map(|written| body_at(&written[0]))
+                    .map(|written| BodyAt::of(&written[0]))
             })?;
             engine.apply(&writes, compacted);
             Ok(index)

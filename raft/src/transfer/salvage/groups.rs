@@ -6,12 +6,12 @@
 //! through an entry of the home log.
 
 use engine::Revision;
-use engine::batch::{Decoder, Item};
+use engine::batch::Decoder;
 use engine::log::GroupId;
 
 use super::replay::{Cursor, Replay, malformed};
 use super::rows::Row;
-use crate::state::{Cut, Note, SetNote, Slice};
+use crate::state::{Cut, GroupItem, Slice, next_group_item};
 use crate::types::{HOME, Result};
 
 impl Replay {
@@ -87,15 +87,15 @@ impl Replay {
         slice: Option<&Slice>,
     ) -> Result<()> {
         let (mut ops, failed) = (Vec::new(), malformed(entry));
-        while let Some(item) = batch.next_stored(&mut ops).map_err(failed)? {
-            let Item::Note(bytes) = item else {
-                self.apply_txn(entry, &ops);
-                continue;
+        while let Some(item) = next_group_item(&mut batch, &mut self.revision, &mut ops).map_err(failed)? {
+            let (txn, modified) = match item {
+                GroupItem::Rows { txn, modified } => (txn, modified),
+                GroupItem::Txn => {
+                    self.apply_txn(entry, &ops);
+                    continue;
+                }
+                GroupItem::Lock(_) | GroupItem::LeaseLock { .. } => continue,
             };
-            let Note::Set(SetNote::Rows { txn, modified }) = Note::decode(&bytes).map_err(failed)? else {
-                continue;
-            };
-            batch.next_stored(&mut ops).map_err(failed)?;
             // A lost home entry may have had their slice.
             let is_adopted = slice.is_some_and(|slice| slice.txn == txn);
             if is_adopted || self.report.is_state_incomplete {

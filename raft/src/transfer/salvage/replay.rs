@@ -158,13 +158,13 @@ impl Replay {
         }
     }
 
+    /// Applies a transaction at `self.revision`. After a gap, it first raises that above the keys' create revisions.
     pub(super) fn apply_txn(&mut self, entry: (GroupId, u64), ops: &[StoredOp]) {
         for stored in ops.iter().filter(|_| self.is_renumbered) {
             if let Change::Put { create: Some(create), .. } = stored.op.change {
-                self.revision = self.revision.max(create);
+                self.revision = self.revision.max(create + 1);
             }
         }
-        self.revision += 1;
         for (stored, sub) in ops.iter().zip(0..) {
             let key = &stored.op.key;
             // The home log has the transactions of all sets. After a gap, any key may have moved here.
@@ -216,6 +216,7 @@ impl Replay {
         self.home.wall_time_ms = self.home.wall_time_ms.max(batch.header().wall_time_ms);
         while let Some(item) = batch.next_stored(&mut ops).map_err(failed)? {
             let Item::Note(bytes) = item else {
+                self.revision += 1;
                 self.apply_txn((HOME, index), &ops);
                 continue;
             };

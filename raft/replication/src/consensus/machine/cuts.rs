@@ -14,7 +14,7 @@ use openraft::EntryPayload;
 use super::home::{Home, Missing, malformed_entry};
 use super::publish::Gathered;
 use crate::consensus::types::{StoredMembership, log_id, payload_of};
-use crate::state::{BodyAt, Cut, Note, Numbering, number};
+use crate::state::{Cut, Note, Numbering, number};
 use crate::types::request::At;
 use crate::types::{Response, Settled};
 
@@ -56,42 +56,30 @@ impl Home {
         numbering: Numbering,
         gathered: &mut Gathered,
     ) -> io::Result<()> {
-        let mut revision = numbering.after;
-        for cut in numbering.cuts {
-            self.other_groups.reports.forget(&cut);
-            let Some(log) = self.others.get_mut(&cut.group) else {
-                assert!(!self.out.state.lock().is_local(cut.group), "group {} is not open", cut.group);
-                revision += cut.revisions();
+        for mut cursor in numbering.cursors() {
+            let Cut { group, to, .. } = cursor.cut;
+            self.other_groups.reports.forget(&cursor.cut);
+            let Some(log) = self.others.get_mut(&group) else {
+                assert!(!self.out.state.lock().is_local(group), "group {group} is not open");
                 continue;
             };
-            let mut place = cut.from;
-            while place.index < cut.to.index {
-                for entry in log.next(place.index, cut.to).await? {
-                    let malformed = |error| malformed_entry(cut.group, entry.index, error);
-                    let Some(batch) =
-                        place.pass((entry.term, entry.index), &entry.body).map_err(malformed)?
-                    else {
-                        if let EntryPayload::Membership(members) =
-                            payload_of(entry.body.clone(), None, entry.index)?
+            // The log has the cut's last entry, so by log matching a mismatch is a bug.
+            while let Some(index) = cursor.next_index().unwrap_or_else(|error| panic!("{error}: {cursor:?}"))
+            {
+                for entry in log.next(index - 1, to).await? {
+                    let (first, effects) = (cursor.revision + 1, &mut gathered.effects);
+                    let is_valid =
+                        self.out.state.lock().number(&mut cursor, &entry, gathered.want_events, effects);
+                    if !is_valid.map_err(|error| malformed_entry(group, entry.index, error))? {
+                        if let EntryPayload::Membership(members) = payload_of(entry.body, None, entry.index)?
                         {
                             let id = Some(log_id(entry.term, entry.index));
-                            self.out.memberships.set(cut.group, StoredMembership::new(id, members));
+                            self.out.memberships.set(group, StoredMembership::new(id, members));
                         }
                         continue;
-                    };
-                    let at = BodyAt { segment: entry.segment, offset: entry.body_offset };
-                    let (first, effects) = (revision + 1, &mut gathered.effects);
-                    let numbered = self.out.state.lock().number(
-                        cut.group,
-                        batch,
-                        revision,
-                        at,
-                        gathered.want_events,
-                        effects,
-                    );
-                    revision = numbered.map_err(malformed)?;
-                    let proposed =
-                        log.progress.pending.lock().pop_front_if(|oldest| oldest.order == place.order);
+                    }
+                    let order = cursor.place.order;
+                    let proposed = log.progress.pending.lock().pop_front_if(|oldest| oldest.order == order);
                     let Some(mut proposed) = proposed else { continue };
                     proposed.originals.iter_mut().for_each(|(revision, _)| revision.main += first);
                     gathered.effects.use_originals(&proposed.originals);
@@ -100,8 +88,7 @@ impl Home {
                     }));
                 }
             }
-            assert_eq!(place, cut.to, "what group {} has committed was counted otherwise", cut.group);
-            gathered.numbered.insert(cut.group, place);
+            gathered.numbered.insert(group, to);
         }
         Ok(())
     }
