@@ -1,12 +1,11 @@
-//! `keelson-load`: load and correctness from the outside, for any server that speaks etcd's API.
+//! `keelson-load`: load from the outside, for any server that speaks etcd's API.
 //!
 //! It shares no code with the store, on purpose: what it says of Keelson it says of etcd by the same means.
 //! One thread: a current-thread runtime, so that the client costs little on a machine that the server shares.
 //!
 //! Reading order: [`cli`], [`client`] (gRPC on h2), [`values`] (Kubernetes objects), [`load`] (throughput and latency),
 //! [`watch`] (fan-out), [`beside`] (puts beside background work), [`kube`] (a cluster),
-//! [`launch`] (server processes), [`rounds`] (kill -9 and the checker),
-//! [`life`] (procedures and faults in sequence), [`compare`] (etcd and Keelson in turn), [`scale_out`] (3, 6 and 9 members),
+//! [`compare`] (etcd and Keelson in turn), [`scale_out`] (3, 6 and 9 members),
 //! [`stalls`] (operations on a million keys), [`files`].
 
 mod beside;
@@ -16,10 +15,7 @@ mod clock;
 mod compare;
 mod files;
 mod kube;
-mod launch;
-mod life;
 mod load;
-mod rounds;
 mod scale_out;
 mod stalls;
 mod values;

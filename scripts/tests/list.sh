@@ -82,19 +82,17 @@ define faults/full-disk "$loaded etcd root" 'A member survives a full disk'
 define faults/fuzz 'build cargo-fuzz nightly' 'The parsers under cargo-fuzz'
 arguments 30
 long 600
-define faults/kill-rounds 'keelson keelson-load' 'kill -9 of a real process under load'
+define faults/kill-rounds 'keelson keelson-life' 'kill -9 of a real process under load'
 arguments 30 --seed "$FIRST_SEED"
 long 100 --seed "$FIRST_SEED"
 quick 5 --round-ms 200..800 --seed "$FIRST_SEED"
-define faults/lives 'keelson keelson-load etcd last-release root unshare chrt' "Clusters live through the manual's procedures and faults"
+define faults/lives 'keelson keelson-life etcd last-release root unshare' "Clusters live through the manual's procedures and faults"
 arguments "$FIRST_SEED" 8
 long "$FIRST_SEED" 20
 quick "$FIRST_SEED" 2 --steps 5
-define faults/models 'build cargo' 'The protocol models, from thousands of seeds'
-arguments --from "$FIRST_SEED"
 # This seed founds three members with groups, TLS and authentication, and has a pause, a kill, a full disk and a corrupt file.
 # Pick another if a change to the plan makes it need OLD or etcd.
-define faults/one-life 'keelson keelson-load etcdctl mount-namespace chrt' 'One fixed life with each procedure once; needs no other server' \
+define faults/one-life 'keelson keelson-life etcdctl mount-namespace' 'One fixed life with each procedure once; needs no other server' \
   env OLD=none scripts/tests/faults/lives.sh 211 1 --steps 9
 quick
 define faults/planted 'build cargo' 'Simulations catch the planted bugs'
@@ -118,15 +116,13 @@ define groups/large-transaction 'build cargo' 'A serializable transaction reads 
 define groups/ranges "$loaded" 'Ranges split, merge and even out under load, and then stay put'
 
 for kind in ext4 xfs btrfs; do
-  define "hosts/$kind" "$loaded root mkfs.$kind" "Power cuts and a full disk on $kind" scripts/tests/hosts/file-system.sh "$kind"
+  define "hosts/$kind" "$loaded keelson-life root mkfs.$kind" "Power cuts and a full disk on $kind" scripts/tests/hosts/file-system.sh "$kind"
 done
 define hosts/arm64 'build cargo jq aarch64-unknown-linux-gnu' 'The binaries type-check for aarch64 Linux' \
   scripts/tests/hosts/cross-check.sh aarch64-unknown-linux-gnu
 partial 'type check only'
 define hosts/macos 'build cargo jq aarch64-apple-darwin' 'The same for macOS' scripts/tests/hosts/cross-check.sh aarch64-apple-darwin
 partial 'type check only'
-define hosts/delayed-syncs 'build cargo' "keelson-load delays a server's syncs, on Linux 5.19 or later with seccomp notifications" \
-  cargo test --workspace --bin keelson-load both_kinds_of_sync_succeed_no_sooner_than_the_delay -- --ignored
 define hosts/memory-limit "$loaded root memory-cgroup" 'A member limited to 512 MiB survives bursts of large puts'
 define hosts/name-lookups 'static-binaries myhostname root ip curl jq readelf' "The released binaries survive the host's NSS modules"
 define hosts/three-with-tls "$member etcdctl openssl" "cluster.md's example of three hosts with TLS, on loopback addresses"

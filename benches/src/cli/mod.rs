@@ -7,7 +7,6 @@ mod compression;
 mod cores;
 mod kube;
 mod leases;
-mod life;
 mod loads;
 mod nodes;
 mod scale_out;
@@ -21,9 +20,7 @@ use clap::{Parser, Subcommand, ValueEnum};
 
 pub(crate) use beside::BesideArgs;
 pub(crate) use cores::CoresArgs;
-pub(crate) use life::LifeArgs;
 pub(crate) use scale_out::{ScaleOutArgs, ScaleOutCase};
-pub(crate) use servers::{ServerArgs, WriterArgs};
 pub(crate) use stalls::{Operation, StallsArgs, Topology};
 
 use crate::client::Failure;
@@ -54,17 +51,13 @@ Examples:
     keelson-load scale-out
   Which thread would limit a member with eight cores, before and after a change?
     keelson-load cores --keelson before=old/keelson --keelson after=new/keelson --threads
-  Does an acknowledged write survive kill -9? Fresh data directory, 20 rounds:
-    keelson-load kill-rounds --rounds 20 --server-cmd 'keelson --data-dir /tmp/rounds'
-  Is every promise kept on a running store that nobody else writes to?
-    keelson-load verify --seconds 10
 
 --endpoint takes the URLs of several members, separated by commas; connections go to them in turn.
 https:// endpoints are reached as etcdctl reaches them, with the files that ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY name.
 
-Exit status: 0 if all went well, 1 if any call failed or any promise was broken, 2 for a wrong command line.";
+Exit status: 0 if all went well, 1 if a call or a check failed, 2 for a wrong command line.";
 
-/// Load generator and consistency checker for any etcd endpoint.
+/// Load generator for any etcd endpoint.
 #[derive(Debug, Parser)]
 #[command(name = "keelson-load", version, after_help = EXAMPLES)]
 pub(crate) struct CommandLine {
@@ -170,7 +163,7 @@ pub(crate) enum Command {
     Compression(compression::CompressionArgs),
     /// Print how well the realistic values compress by resource, and those of a real control plane.
     Ratios(compression::RatiosArgs),
-    /// Measure clusters of several sizes: the cost per member, the capacity, and rates with an emulated core for each member.
+    /// Measure clusters of several sizes: the cost per member, and the capacity.
     ScaleOut(ScaleOutArgs),
     /// Measure the total and the serial CPU time per operation, to estimate the rate on many cores.
     ///
@@ -203,12 +196,6 @@ pub(crate) enum Command {
     Cores(CoresArgs),
     /// Measure the time from server start to the first linearizable read, then kill the server.
     StartTime(servers::StartTimeArgs),
-    /// Repeatedly load a server, kill -9 it, restart it and verify its consistency and durability.
-    KillRounds(servers::KillRoundsArgs),
-    /// Load a running server, then verify its consistency. Deletes the keys under /keelson-rounds/ first.
-    Verify(servers::VerifyArgs),
-    /// Take a local Keelson cluster through a seeded sequence of procedures and faults, and verify it. Needs root, to mount disks.
-    Life(LifeArgs),
 }
 
 /// Runs a subcommand; whether all went well.
@@ -242,9 +229,6 @@ pub(crate) async fn run(command: Command) -> Result<bool, Failure> {
         Command::ScaleOut(args) => scale_out::scale_out(&args).await,
         Command::Cores(args) => cores::cores(&args).await,
         Command::StartTime(args) => servers::start_time(&args).await,
-        Command::KillRounds(args) => servers::kill_rounds(args).await,
-        Command::Verify(args) => servers::verify(args).await,
-        Command::Life(args) => life::life(args).await,
     }
 }
 
@@ -321,8 +305,7 @@ mod tests {
             ("put --rate nan", "no number"),
             ("put --endpoint https://127.0.0.1", "no port"),
             ("list --keys-only --count-only", "two answers"),
-            ("kill-rounds", "no server"),
-            ("kill-rounds --server-cmd x --round-ms 9..1", "ends before it begins"),
+            ("start-time", "no server"),
             ("page --limit 0", "no page"),
             ("mixed --mix get", "no weight"),
             ("beside", "beside what"),
@@ -338,7 +321,6 @@ mod tests {
             ("watch --watchers 0", "nobody watches"),
             ("watch --value-size 15", "no room for the stamp"),
             ("watch --progress 0", "never asks"),
-            ("verify --value-size 15", "cannot name the write"),
         ] {
             assert!(parse(line).is_err(), "{line}: {why}");
         }

@@ -5,7 +5,7 @@
 #
 # A power cut follows each kill -9: the device is replaced by a copy made while it was mounted, which lacks all that was only in the page
 # cache. A device's own write cache is not simulated. Needs root.
-# env: BIN (default target/release) has keelson and keelson-load; PORT.
+# env: BIN (default target/release) has keelson, keelson-life and keelson-load; PORT.
 set -euo pipefail
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
@@ -24,7 +24,7 @@ cut_power() {
   mount -o loop "$DIR/image" "$DIR/mount"
 }
 case ${1:-} in
---after-cut) cut_power; exec "${@:2}" ;;
+--cut-power) cut_power; exit ;;
 ext4 | xfs | btrfs) ;;
 *) usage ;;
 esac
@@ -40,12 +40,11 @@ echo unsynced >"$DIR/mount/canary"
 cut_power
 if grep -qs unsynced "$DIR/mount/canary"; then finding "the power cut kept a write that was not synced"; fi
 
-member=("$BIN/keelson" --data-dir "$DIR/mount/data" --log-level error)
-member_flags "$PORT"
-"$BIN/keelson-load" kill-rounds --rounds "${2:-10}" --round-ms 200..600 --kill-starting-percent 0 --endpoint "$(client_url 1)" \
-  --server-log "$DIR/log" --server-cmd "${SCRIPT_PATH@Q} --after-cut ${member[*]@Q} ${MEMBER_FLAGS[*]}"
+"$BIN/keelson-life" --rounds "${2:-10}" --round-ms 200..600 --kill-starting-percent 0 --server "$BIN/keelson" --port "$PORT" \
+  --dir "$DIR/life" --disk "$DIR/mount" --after-kill "${SCRIPT_PATH@Q} --cut-power"
 "$BIN/keelson" check "$DIR/mount/data"
 
+member=("$BIN/keelson" --data-dir "$DIR/mount/data" --log-level error)
 rm -r "$DIR/mount/data"
 fallocate -l 64M "$DIR/mount/ballast"
 start_member "$PORT" "${member[@]}"

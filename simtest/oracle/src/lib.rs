@@ -1,4 +1,4 @@
-//! Checks a history of requests against a model of etcd, for `simtest` and `keelson-load`. It knows no server
+//! Checks a history of requests against a model of etcd, for `simtest` and `keelson-life`. It knows no server
 //! and no simulator.
 //!
 //! READING ORDER
