@@ -21,40 +21,27 @@
 set -euo pipefail
 . "$(dirname "$0")/lib.sh"
 cd "$ROOT"
-MEMBERS=3 DIR='' PORT=23790 BIN='' START='' APART='' STATUS='' SCHEME=http FLAGS=()
-parse_options '--members=MEMBERS --dir=DIR --port=PORT --bin=BIN --start=START --tls:SCHEME=https --status:STATUS=1 --apart:APART=1 --+FLAGS' "$@"
-if [ -z "$BIN" ]; then
+MEMBERS=3 DIR='' PORT=23790 SERVER='' START='' APART='' STATUS='' SCHEME=http FLAGS=()
+parse_options '--members=MEMBERS --dir=DIR --port=PORT --bin=SERVER --start=START --tls:SCHEME=https --status:STATUS=1 --apart:APART=1 --+FLAGS' "$@"
+if [ -z "$SERVER" ]; then
   target=${CARGO_TARGET_DIR:-target}
-  BIN=$target/release/keelson
-  [ ! "$target/debug/keelson" -nt "$BIN" ] || BIN=$target/debug/keelson
-  [ -x "$BIN" ] || BIN=keelson
+  SERVER=$target/release/keelson
+  [ ! "$target/debug/keelson" -nt "$SERVER" ] || SERVER=$target/debug/keelson
+  [ -x "$SERVER" ] || SERVER=keelson
 fi
-need "cargo build --bin keelson" "$BIN"
+need "cargo build --bin keelson" "$SERVER"
 # A cluster that was started with --tls goes on so.
 [ -z "$DIR" ] || [ ! -d "$DIR/tls" ] || SCHEME=https
-host() { if [ -n "$APART" ]; then echo "10.77.0.$1"; else echo 127.0.0.1; fi; }
-client() { echo "$SCHEME://$(host "$1"):$((PORT + 10 * ($1 - 1)))"; }
-peer() { echo "$SCHEME://$(host "$1"):$((PORT + 10 * ($1 - 1) + 1))"; }
-status_page() { echo "$SCHEME://$(host "$1"):$((PORT + 10 * ($1 - 1) + 2))"; }
-cluster='' endpoints=''
-for n in $(seq "$MEMBERS"); do
-  cluster+="${cluster:+,}m$n=$(peer "$n")"
-  endpoints+="${endpoints:+,}$(client "$n")"
-done
+mapfile -t NUMBERS < <(seq "$MEMBERS")
 start() {
-  local within=() status=() TLS_FLAGS=()
-  [ "$SCHEME" = http ] || member_tls_flags
-  [ -z "$STATUS" ] || status=(--listen-status-urls "$(status_page "$1")")
-  [ -z "$APART" ] || within=(nsenter "--net=/proc/$(cat "$DIR/m$1.net")/ns/net")
-  "${within[@]}" "$BIN" --name "m$1" --data-dir "$DIR/m$1" --initial-cluster "$cluster" \
-    --initial-cluster-token cluster.sh --listen-client-urls "$(client "$1")" --advertise-client-urls "$(client "$1")" \
-    --listen-peer-urls "$(peer "$1")" --initial-advertise-peer-urls "$(peer "$1")" \
-    "${TLS_FLAGS[@]}" "${status[@]}" "${FLAGS[@]}" >>"$DIR/m$1.log" 2>&1 &
-  echo $! >"$DIR/m$1.pid"
+  local status=()
+  [ -z "$STATUS" ] || status=(--listen-status-urls "$(member_url "$1" 2)")
+  identify "$1" "${NUMBERS[@]}"
+  launch_member "$1" "${IDENTITY[@]}" --initial-cluster-token cluster.sh "${status[@]}" "${FLAGS[@]}"
 }
 is_any_running() {
   local n
-  for n in $(seq "$MEMBERS"); do ! is_alive "$(pid_of "$n")" || return 0; done
+  for n in "${NUMBERS[@]}"; do ! is_alive "$(pid_of "$n")" || return 0; done
   return 1
 }
 part() { # N: gives member N a network of its own, held by a process that sleeps
@@ -65,7 +52,7 @@ part() { # N: gives member N a network of its own, held by a process that sleeps
   echo $pid >"$DIR/m$1.net"
   ip link add "member$1" master members type veth peer name eth0 netns $pid
   ip link set "member$1" up
-  nsenter "--net=/proc/$pid/ns/net" sh -c "ip link set lo up; ip addr add $(host "$1")/24 dev eth0; ip link set eth0 up"
+  nsenter "--net=/proc/$pid/ns/net" sh -c "ip link set lo up; ip addr add 10.77.0.$1/24 dev eth0; ip link set eth0 up"
 }
 if [ -n "$START" ]; then
   [ -d "$DIR/m$START" ] || { echo "no member $START in ${DIR:-an unnamed directory}: name it with --dir" >&2; exit 2; }
@@ -82,11 +69,11 @@ finish() {
   # A second signal may end the wait for a member.
   [ -n "$EXITED" ] || trap - INT TERM
   # Once all have exited, a process id can only be reused, or that of a member which --start has just restarted.
-  for n in $(seq "$MEMBERS"); do [ -n "$EXITED" ] || kill "$(pid_of "$n")" 2>/dev/null || true; done
-  for n in $(seq "$MEMBERS"); do [ -z "$APART" ] || kill "$(cat "$DIR/m$n.net")" 2>/dev/null || true; done
+  for n in "${NUMBERS[@]}"; do [ -n "$EXITED" ] || kill "$(pid_of "$n")" 2>/dev/null || true; done
+  for n in "${NUMBERS[@]}"; do [ -z "$APART" ] || kill "$(cat "$DIR/m$n.net")" 2>/dev/null || true; done
   wait || true
   # The kernel removes a namespace's links in the background, and the next cluster needs their names.
-  for n in $(seq "$MEMBERS"); do [ -z "$APART" ] || ip link delete "member$n" 2>/dev/null || true; done
+  for n in "${NUMBERS[@]}"; do [ -z "$APART" ] || ip link delete "member$n" 2>/dev/null || true; done
   [ -z "$APART" ] || ip link delete members
   [ -z "$REMOVE" ] || rm -rf "$REMOVE"
 }
@@ -96,18 +83,18 @@ if [ -n "$APART" ]; then
   ip link add members type bridge
   ip addr add 10.77.0.100/24 dev members
   ip link set members up
-  for n in $(seq "$MEMBERS"); do part "$n"; done
+  for n in "${NUMBERS[@]}"; do part "$n"; done
 fi
-for n in $(seq "$MEMBERS"); do start "$n"; CHILDREN+=($!); done
-echo "binary: $(type -P "$BIN")"
+for n in "${NUMBERS[@]}"; do start "$n"; CHILDREN+=("$MEMBER_PID"); done
+echo "binary: $(type -P "$SERVER")"
 echo "data and logs: $DIR"
-echo "endpoints: $endpoints"
-[ -z "$STATUS" ] || echo "status page: $(status_page 1)"
+echo "endpoints: $(for n in "${NUMBERS[@]}"; do client_url "$n"; done | paste -sd,)"
+[ -z "$STATUS" ] || echo "status page: $(member_url 1 2)"
 wait "${CHILDREN[@]}" || true
 while is_any_running; do sleep 1; done
 # A caller that has stopped the members signals this script next, which must not interrupt the cleanup.
 trap '' INT TERM
 EXITED=1 REMOVE=''
-for n in $(seq "$MEMBERS"); do tail -n 5 "$DIR/m$n.log" | sed "s/^/m$n: /" >&2; done
+for n in "${NUMBERS[@]}"; do tail -n 5 "$DIR/m$n.log" | sed "s/^/m$n: /" >&2; done
 echo "all members have exited; their data and logs are in $DIR" >&2
 exit 1

@@ -148,24 +148,31 @@ tell_findings() {
 abort() { finding "$*"; tell_findings; }
 remove_unless_kept() { if [ -n "${KEEP:-}" ] || [ -s "$DIR/findings" ]; then echo "kept: $DIR" >&2; else rm -rf "$DIR"; fi; }
 
-# One member, of Keelson or of etcd: clients at PORT, peers at PORT + 1
+# Members, of Keelson or of etcd
 
-# member_flags PORT: sets the array MEMBER_FLAGS.
-member_flags() {
-  local client=http://127.0.0.1:$1 peer=http://127.0.0.1:$(($1 + 1))
-  MEMBER_FLAGS=(--listen-client-urls "$client" --advertise-client-urls "$client" --listen-peer-urls "$peer"
-    --initial-advertise-peer-urls "$peer" --initial-cluster "default=$peer")
+# listen_flags CLIENT_URLS PEER_URL: sets the array MEMBER_FLAGS. The first client URL is advertised.
+listen_flags() { MEMBER_FLAGS=(--listen-client-urls "$1" --advertise-client-urls "${1%%,*}" --listen-peer-urls "$2"); }
+
+# launch_server COMMAND...: starts it with MEMBER_FLAGS, sets MEMBER_PID, and does not wait. It logs to MEMBER_LOG if that is set.
+launch_server() {
+  if [ -n "${MEMBER_LOG:-}" ]; then "$@" "${MEMBER_FLAGS[@]}" >>"$MEMBER_LOG" 2>&1 & else "$@" "${MEMBER_FLAGS[@]}" & fi
+  MEMBER_PID=$!
 }
 
-# start_member PORT PROGRAM FLAG...: starts it, sets MEMBER_PID, and waits until it serves. It logs to MEMBER_LOG if that is set.
+# A cluster of one: clients at PORT, peers at PORT + 1
+
+# member_flags PORT: sets the array MEMBER_FLAGS, and IDENTITY to those of them that a tool needs to write the member's directory.
+member_flags() {
+  local peer=http://127.0.0.1:$(($1 + 1))
+  listen_flags "http://127.0.0.1:$1" "$peer"
+  IDENTITY=(--initial-advertise-peer-urls "$peer" --initial-cluster "default=$peer")
+  MEMBER_FLAGS+=("${IDENTITY[@]}")
+}
+
+# start_member PORT PROGRAM FLAG...: launches it, and waits until it serves.
 start_member() {
   member_flags "$1"
-  if [ -n "${MEMBER_LOG:-}" ]; then
-    "${@:2}" "${MEMBER_FLAGS[@]}" >>"$MEMBER_LOG" 2>&1 &
-  else
-    "${@:2}" "${MEMBER_FLAGS[@]}" &
-  fi
-  MEMBER_PID=$!
+  launch_server "${@:2}"
   await "$MEMBER_PID" curl -fsm5 "http://127.0.0.1:$1/readyz" && return
   echo "$2 did not start" >&2
   [ -z "${MEMBER_LOG:-}" ] || tail -n 20 "$MEMBER_LOG" >&2
@@ -182,11 +189,16 @@ latencies() {
   sed 's/.*"p50":\([0-9]*\).*"p99":\([0-9]*\).*/\1 \2/' | awk '{printf "p50 %.1f ms, p99 %.1f ms\n", $1 / 1000, $2 / 1000}'
 }
 
-# The members 1 to 3 of scripts/cluster.sh. These read SERVER, DIR, PORT, SCHEME (default http), and the arrays CLUSTER_OPTIONS, for
-# cluster.sh, and FLAGS, for every member.
+# Numbered members, laid out as scripts/cluster.sh describes. These read SERVER, DIR, PORT, SCHEME (default http), and APART, which
+# stands for its --apart.
 
-client_url() { echo "${SCHEME:-http}://127.0.0.1:$((PORT + 10 * ($1 - 1)))"; }
-peer_url() { echo "${SCHEME:-http}://127.0.0.1:$((PORT + 10 * ($1 - 1) + 1))"; }
+# member_url N OFFSET: of a port above the member's client port.
+member_url() {
+  local host=${APART:+10.77.0.$1}
+  echo "${SCHEME:-http}://${host:-127.0.0.1}:$((PORT + 10 * ($1 - 1) + $2))"
+}
+client_url() { member_url "$1" 0; }
+peer_url() { member_url "$1" 1; }
 client_urls() { echo "$(client_url 1),$(client_url 2),$(client_url 3)"; }
 # metric_sum NAME LABELS MEMBER...: the sum of the series whose labels contain LABELS.
 metric_sum() {
@@ -197,13 +209,31 @@ metric_sum() {
 # gateway MEMBER PATH JSON: a request to /v3/PATH; prints the response.
 gateway() { curl -sSm 60 --fail-with-body "$(client_url "$1")/v3/$2" -d "$3"; }
 pid_of() { cat "$DIR/m$1.pid"; }
-cluster_command() { CLUSTER_COMMAND=("$ROOT/scripts/cluster.sh" "${CLUSTER_OPTIONS[@]}" --dir "$DIR" --port "$PORT" --bin "$SERVER"); }
 
-# member_tls_flags: sets the array TLS_FLAGS, for mutual TLS with the certificates of `cluster.sh --tls`.
-# shellcheck disable=SC2034 # The caller reads it.
-member_tls_flags() {
-  TLS_FLAGS=(--{,peer-}{cert-file="$DIR/tls/member.crt",key-file="$DIR/tls/member.key",trusted-ca-file="$DIR/tls/ca.crt",client-cert-auth})
+# initial_cluster MEMBER...: the value of --initial-cluster.
+initial_cluster() {
+  local n
+  for n; do echo "m$n=$(peer_url "$n")"; done | paste -sd,
 }
+# identify N MEMBER...: sets the array IDENTITY, for member N in a cluster of these.
+identify() { IDENTITY=(--name "m$1" --initial-advertise-peer-urls "$(peer_url "$1")" --initial-cluster "$(initial_cluster "${@:2}")"); }
+
+# launch_member N FLAG...: launches SERVER with the member's URLs, directory, log and certificates. The flags say who it is, and may
+# override those.
+launch_member() {
+  local within=()
+  [ -z "${APART:-}" ] || within=(nsenter "--net=/proc/$(cat "$DIR/m$1.net")/ns/net")
+  listen_flags "$(client_url "$1")" "$(peer_url "$1")"
+  [ "${SCHEME:-http}" = http ] ||
+    MEMBER_FLAGS+=(--{,peer-}{cert-file="$DIR/tls/member.crt",key-file="$DIR/tls/member.key",trusted-ca-file="$DIR/tls/ca.crt",client-cert-auth})
+  MEMBER_FLAGS+=(--data-dir "$DIR/m$1" "${@:2}")
+  MEMBER_LOG=$DIR/m$1.log launch_server "${within[@]}" "$SERVER"
+  echo "$MEMBER_PID" >"$DIR/m$1.pid"
+}
+
+# A cluster that scripts/cluster.sh runs. These also read the arrays CLUSTER_OPTIONS, for cluster.sh, and FLAGS, for every member.
+
+cluster_command() { CLUSTER_COMMAND=("$ROOT/scripts/cluster.sh" "${CLUSTER_OPTIONS[@]}" --dir "$DIR" --port "$PORT" --bin "$SERVER"); }
 
 # start_cluster [MEMBERS, default 3]: sets CLUSTER_PID, and waits until so many members serve.
 # shellcheck disable=SC2120 # The argument is optional.

@@ -83,7 +83,6 @@ if [ ${#namespaces[@]} != 0 ] && [ "${LARGE_STORE_UNSHARED:-}" != $$ ]; then
 fi
 
 CLIENT=(python3 -B "$ROOT/scripts/bench/large_store_client.py")
-LINK=(python3 -B "$ROOT/scripts/bench/large_store_link.py")
 # The ends of the long link, which exist only in the script's network namespaces.
 NEAR=10.0.0.1 FAR=10.0.0.2
 bytes=$((keys * value_bytes))
@@ -110,28 +109,22 @@ beside() {
   if [ "$1" = 4 ] && [ -n "${pids[far]:-}" ]; then exec nsenter --net --target "${pids[far]}" "${@:2}"; else exec "${@:2}"; fi
 }
 
-advertised_url() {
+# Replaces that of lib.sh, since the peers of a distant join are at the ends of the link.
+peer_url() {
   local url
-  url=$(peer_url "$1")
+  url=$(member_url "$1" 1)
   if [ "$mode" != distant-join ]; then echo "$url"; elif [ "$1" = 4 ]; then echo "${url/127.0.0.1/$FAR}"; else echo "${url/127.0.0.1/$NEAR}"; fi
 }
 
-# identify MEMBER CLUSTER_MEMBER...: sets the array `identity`, the flags that a server and a tool that creates its store share.
-identify() {
-  local n cluster=''
-  for n in "${@:2}"; do cluster+=,m$n=$(advertised_url "$n"); done
-  identity=(--name "m$1" --data-dir "$data/m$1" --initial-advertise-peer-urls "$(advertised_url "$1")" --initial-cluster "${cluster#,}"
-    "${group_flags[@]}")
-}
+# as_member limited|unlimited MEMBER COMMAND...: as `beside`, and perhaps with the member's limits.
+as_member() { [ "$1" = unlimited ] || confine "$2" $BASHPID; beside "${@:2}"; }
 
-# launch limited|unlimited MEMBER FLAG...: starts the member that `identity` describes.
+# launch limited|unlimited MEMBER FLAG...: starts the member that IDENTITY describes. Its log is not on the volume.
 launch() {
-  (
-    [ "$1" = unlimited ] || confine "$2" $BASHPID
-    beside "$2" "$server" "${identity[@]}" --listen-client-urls "$(client_url "$2")" --advertise-client-urls "$(client_url "$2")" \
-      --listen-peer-urls "$(advertised_url "$2")" --quota-backend-bytes $((8 * bytes + (8 << 30))) "${@:3}"
-  ) >>"$work/$2.log" 2>&1 &
-  pids[$2]=$!
+  listen_flags "$(client_url "$2")" "$(peer_url "$2")"
+  MEMBER_LOG=$work/$2.log launch_server as_member "$1" "$2" "$server" "${IDENTITY[@]}" --data-dir "$data/m$2" "${group_flags[@]}" \
+    --quota-backend-bytes $((8 * bytes + (8 << 30))) "${@:3}"
+  pids[$2]=$MEMBER_PID
 }
 
 # revision_of MEMBER [SERIALIZABLE, default false]: prints nothing unless the member serves.
@@ -270,14 +263,14 @@ online_ctl() { online "$PEERS/bin/etcdctl" --endpoints "$(client_url 1)" --comma
 # create_store COMMAND...: measures a tool that writes a new cluster's store, and checks the store.
 create_store() {
   identify 4 4
-  measure tool "$@" "${identity[@]}"
+  measure tool "$@" "${IDENTITY[@]}" --data-dir "$data/m4" "${group_flags[@]}"
   compare_new "$job"
 }
 
 add_learner() {
   local deadline=$((SECONDS + 30))
   # The voters reject it until they have been connected for some seconds.
-  until ctl member add m4 --learner --peer-urls "$(advertised_url 4)" >"$work/add.log" 2>&1; do
+  until ctl member add m4 --learner --peer-urls "$(peer_url 4)" >"$work/add.log" 2>&1; do
     [ $SECONDS -lt $deadline ] || fail_with_log add "cannot add a member"
     sleep 0.5
   done
@@ -389,7 +382,7 @@ create_link() {
   unshare --net sleep infinity &
   pids[far]=$!
   await "${pids[far]}" test ! "/proc/${pids[far]}/ns/net" -ef /proc/$$/ns/net || fail "cannot create a network namespace"
-  "${LINK[@]}" relay "$round_trip_ms" &
+  python3 "$ROOT/scripts/delay.py" "$round_trip_ms" &
   pids[relay]=$!
   await "${pids[relay]}" ip link show far || fail "cannot create the TUN devices"
   ip link set far netns "${pids[far]}"
@@ -400,10 +393,10 @@ create_link() {
     [ "$tcp_buffer_mib" = 0 ] ||
       echo 4096 131072 $((tcp_buffer_mib << 20)) | (beside "$n" tee /proc/sys/net/ipv4/tcp_{r,w}mem >/dev/null)
   done <<<"1 near $NEAR $FAR"$'\n'"4 far $FAR $NEAR"
-  "${LINK[@]}" send "$NEAR" $((PORT + 2)) &
+  "${CLIENT[@]}" send "$NEAR" $((PORT + 2)) &
   pids[probe]=$!
   await "${pids[probe]}" sh -c "ss -Hltn | grep -q :$((PORT + 2))" || fail "the link's probe did not start"
-  n=$(beside 4 "${LINK[@]}" receive "$NEAR" $((PORT + 2)))
+  n=$(beside 4 "${CLIENT[@]}" receive "$NEAR" $((PORT + 2)))
   stop probe
   printf 'The round trip takes %s ms. A plain TCP connection carries %s MB/s.\n\n' "$round_trip_ms" "$n"
 }

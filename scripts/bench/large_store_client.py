@@ -4,13 +4,16 @@ large_store_client.py fill URL KEYS VALUE_BYTES GROUPS PERCENT SEED
 large_store_client.py digest URL KEYS VALUE_BYTES
 large_store_client.py list URL KEYS VALUE_BYTES
 large_store_client.py write URL,... PUTS_PER_SECOND
+large_store_client.py send|receive ADDRESS PORT
 """
 
 import collections
+import contextlib
 import hashlib
 import itertools
 import random
 import signal
+import socket
 import sys
 import threading
 import time
@@ -33,6 +36,7 @@ PAGE_KEYS = 500
 # As in etcdctl.
 PUT_TIMEOUT_SECONDS = 5
 TIMEOUT_SECONDS = 600
+PROBE_SECONDS = 2
 
 
 def fill(url: str, keys: int, value_bytes: int, groups: int, percent: int, seed: int) -> None:
@@ -139,6 +143,25 @@ def write(urls: str, puts_per_second: int) -> None:
     print(sent, errors.total(), *(f"{latencies[(sent - 1) * percent // 100]:.1f}" for percent in (50, 99, 100)))
 
 
+def send(address: str, port: int) -> None:
+    """Listens, and sends zeros to one TCP connection."""
+    zeros = bytes(1 << 20)
+    with socket.create_server((address, port)) as server, server.accept()[0] as peer, contextlib.suppress(OSError):
+        while True:
+            peer.sendall(zeros)
+
+
+def receive(address: str, port: int) -> None:
+    """Prints the MB/s of that connection after its slow start."""
+    buffer = bytearray(1 << 20)
+    with socket.create_connection((address, port), timeout=30) as peer:
+        for _ in ("slow start", "measurement"):
+            received, start = 0, time.monotonic()
+            while time.monotonic() < start + PROBE_SECONDS:
+                received += peer.recv_into(buffer)
+    print(f"{received / PROBE_SECONDS / 1e6:.0f}")
+
+
 def key(number: int) -> bytes:
     return b"k/%010d" % number
 
@@ -166,7 +189,9 @@ def without_header(response: bytes) -> bytes:
 
 
 if __name__ == "__main__":
-    commands: dict[str, Callable[..., None]] = {"fill": fill, "digest": digest, "list": list_pages, "write": write}
+    commands: dict[str, Callable[..., None]] = {
+        "fill": fill, "digest": digest, "list": list_pages, "write": write, "send": send, "receive": receive,
+    }
     if len(sys.argv) < 4 or sys.argv[1] not in commands:
         sys.exit(__doc__)
     try:

@@ -59,7 +59,7 @@ if "$SERVER" --help 2>&1 | grep -q -- --nospace-alarm-stays; then flags=--nospac
 [ "$GROUP_COUNT" = 1 ] || flags+=" --raft-groups=$GROUP_COUNT --raft-boundaries=$BOUNDARIES"
 member=("$SERVER")
 # The suite does not pass its environment on to members.
-[ "$SETS" = 1 ] || member=(env "PATH=$PATH" "SETS=$SETS" "SERVER=$SERVER" "DATA=$scratch" "$ROOT/scripts/tests/sets/suite-member.sh")
+[ "$SETS" = 1 ] || member=(env "PATH=$PATH" "PEERS=$PEERS" "SETS=$SETS" "SERVER=$SERVER" "DATA=$scratch" "$ROOT/scripts/tests/sets/suite-member.sh")
 # TestAlarm fills a small quota with one repeated letter. Compressed, that outlasts its timeout, and all later tests are skipped.
 cat >"$scratch/bin/etcd" <<WRAPPER
 #!/bin/bash

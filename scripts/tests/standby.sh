@@ -8,24 +8,22 @@ standby_lag() { tls_curl "$(client_url 1)/metrics" | awk '/^keelson_standby_lag_
 standby_is_current() { [[ $(standby_lag) =~ ^0 ]]; }
 
 start_link() {
-  python3 "$ROOT/scripts/tests/compat/delay.py" $((PORT + 31)) $((PORT + 32)) "${ROUND_TRIP_MS:-60}" 2>>"$DIR/link.log" &
+  python3 "$ROOT/scripts/delay.py" "${ROUND_TRIP_MS:-60}" $((PORT + 31)) $((PORT + 32)) 2>>"$DIR/link.log" &
   LINK_PID=$!
 }
 
 # start_added N FLAG...: starts a member that was added to the cluster, and waits until it serves.
 start_added() {
-  member_tls_flags
   : >"$DIR/m$1.log"
-  "$SERVER" --data-dir "$DIR/m$1" --listen-client-urls "$(client_url "$1")" --advertise-client-urls "$(client_url "$1")" \
-    "${TLS_FLAGS[@]}" "${@:2}" >>"$DIR/m$1.log" 2>&1 &
-  ADDED_PIDS[$1]=$!
-  await $! grep -q 'ready to serve client requests' "$DIR/m$1.log" || { tail -5 "$DIR/m$1.log" >&2; return 1; }
+  launch_member "$@"
+  ADDED_PIDS[$1]=$MEMBER_PID
+  await "$MEMBER_PID" grep -q 'ready to serve client requests' "$DIR/m$1.log" || { tail -5 "$DIR/m$1.log" >&2; return 1; }
 }
 
 start_standby() {
   local flags
   mapfile -t flags < <(jq -r '.members[0].flags[]' "$DIR/standby.json")
-  start_added 4 --listen-peer-urls "https://127.0.0.1:$((PORT + 32))" "${flags[@]}"
+  start_added 4 --listen-peer-urls "$(member_url 4 2)" "${flags[@]}"
 }
 
 add_standby() { "$SERVER" sets add-member 0 "m4=$(peer_url 4)" --standby --json --endpoints "$(client_url 1)" >"$DIR/standby.json"; }

@@ -22,11 +22,11 @@ printf '%s\n' 'openssl_conf=a' '[a]' 'ssl_conf=b' '[b]' 'system_default=c' '[c]'
 export OPENSSL_CONF=$WORK/openssl.cnf
 mkfifo silence && exec 3<>silence
 
-start() {
-  rm -rf data
-  "$SERVER" --data-dir data --heartbeat-interval 20 --election-timeout 200 --listen-client-urls "$PLAIN,$CLIENT" \
-    --advertise-client-urls "$PLAIN" "$@" >log 2>&1 &
-  server=$!
+start() { # PEER_URL FLAG...
+  rm -rf data log
+  listen_flags "$PLAIN,$CLIENT" "$1"
+  MEMBER_LOG=log launch_server "$SERVER" --data-dir data --heartbeat-interval 20 --election-timeout 200 "${@:2}"
+  server=$MEMBER_PID
   await "$server" grep -q 'serving client traffic securely' log && await "$server" curl -fsm5 "$PLAIN/health"
 }
 
@@ -60,9 +60,9 @@ is_trusted() {
 
 probe() {
   local verdicts=()
-  if start --cert-file ordinary.crt --key-file leaf.key --client-cert-auth --trusted-ca-file "$ca.crt" \
+  if start "$PEER" --cert-file ordinary.crt --key-file leaf.key --client-cert-auth --trusted-ca-file "$ca.crt" \
     --peer-cert-file ordinary.crt --peer-key-file leaf.key --peer-client-cert-auth --peer-trusted-ca-file "$ca.crt" \
-    --listen-peer-urls "$PEER" --initial-advertise-peer-urls "$PEER" --initial-cluster "default=$PEER"; then
+    --initial-advertise-peer-urls "$PEER" --initial-cluster "default=$PEER"; then
     verdict is_served --tlsv1.3 "$CLIENT/version"
     verdict is_served --tls-max 1.2 "$CLIENT/version"
     verdict is_served "$PEER/version"
@@ -72,7 +72,7 @@ probe() {
   fi
   stop "$server"
   verdict is_trusted "${COMMAND[@]}" --endpoints "https://$OTHER" --cacert "$ca.crt"
-  if start --cert-file "$certificate.crt" --key-file "$key.key" --listen-peer-urls "${PEER/https/http}"; then
+  if start "${PEER/https/http}" --cert-file "$certificate.crt" --key-file "$key.key"; then
     verdict curl -fskm30 --http1.1 -o /dev/null "$CLIENT/version"
   else
     verdicts+=(no)

@@ -7,10 +7,7 @@
 # serve PORT PROGRAM FLAG...: as start_member, and appends the process to the array `pids`.
 serve() { start_member "$@" --log-level error; pids+=("$MEMBER_PID"); }
 # for_member PORT COMMAND...: runs a tool that writes a data directory, with the peer URL of that member.
-for_member() {
-  local peer=http://127.0.0.1:$(($1 + 1))
-  "${@:2}" --initial-cluster "default=$peer" --initial-advertise-peer-urls "$peer"
-}
+for_member() { member_flags "$1"; "${@:2}" "${IDENTITY[@]}"; }
 
 # history_fields PORT ARGUMENT...: the numbers in a response that must be equal on two stores with the same history.
 history_fields() { etcdctl_at "$@" -w json | grep -oE '"(revision|hash|hash_revision|compact_revision|count)":[0-9]+' | tr '\n' ' '; }

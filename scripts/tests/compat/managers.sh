@@ -20,18 +20,14 @@ ETCD=$PEERS/bin/etcd IMPORT=true
 
 fail() { echo "FAILED: $*" >&2; tail -n 5 ./*.log >&2; exit 1; }
 ctl() { "$PEERS/bin/etcdctl" --endpoints "$(client_url "$1")" "${@:2}"; }
-# variables N MEMBER...: the configuration of member N, in a cluster of these.
-variables() {
-  local n members=''
-  for n in "${@:2}"; do members+=,m$n=$(peer_url "$n"); done
-  VARIABLES=(ETCD_NAME="m$1" ETCD_DATA_DIR="m$1" ETCD_INITIAL_CLUSTER="${members#,}" ETCD_IMPORT_ETCD_DATA="$IMPORT"
-    ETCD_{LISTEN,ADVERTISE}_CLIENT_URLS="$(client_url "$1")" ETCD_{LISTEN,INITIAL_ADVERTISE}_PEER_URLS="$(peer_url "$1")")
-}
-# start N COMMAND...: as a member of the cluster MEMBERS.
+# start N COMMAND...: as a member of the cluster MEMBERS. Managers configure it by variables alone.
 start() {
-  variables "$1" "${MEMBERS[@]}"
-  env "${VARIABLES[@]}" "${@:2}" >"m$1.log" 2>&1 &
-  pids[$1]=$!
+  : >"m$1.log"
+  MEMBER_FLAGS=()
+  MEMBER_LOG=m$1.log launch_server env ETCD_NAME="m$1" ETCD_DATA_DIR="m$1" ETCD_INITIAL_CLUSTER="$(initial_cluster "${MEMBERS[@]}")" \
+    ETCD_{LISTEN,ADVERTISE}_CLIENT_URLS="$(client_url "$1")" ETCD_{LISTEN,INITIAL_ADVERTISE}_PEER_URLS="$(peer_url "$1")" \
+    ETCD_IMPORT_ETCD_DATA="$IMPORT" "${@:2}"
+  pids[$1]=$MEMBER_PID
 }
 stop() { stop_processes TERM "${pids[$1]}"; pids[$1]=''; }
 serves() { for n; do await "${pids[$n]}" ctl "$n" get key || fail "member $n does not serve"; done; }
@@ -97,12 +93,11 @@ for n in 1 2 3; do stop $n; done
 
 # restore SNAPSHOT N...: gives each member a directory from etcdutl, for the cluster MEMBERS.
 restore() {
-  local n member members=''
-  for member in "${MEMBERS[@]}"; do members+=,m$member=$(peer_url "$member"); done
+  local n
   for n in "${@:2}"; do
     rm -rf "m$n"
-    "$PEERS/bin/etcdutl" snapshot restore "$1" --data-dir "m$n" --name "m$n" --initial-cluster "${members#,}" \
-      --initial-advertise-peer-urls "$(peer_url "$n")" >restore.log 2>&1
+    identify "$n" "${MEMBERS[@]}"
+    "$PEERS/bin/etcdutl" snapshot restore "$1" --data-dir "m$n" "${IDENTITY[@]}" >restore.log 2>&1
   done
 }
 # stands_apart N TEXT: the member logs TEXT, and acknowledges no write.

@@ -20,7 +20,7 @@ MEMBER_LOG=$work/log
 start_member "$PORT" "$SERVER" --data-dir "$work/source"
 pids+=("$MEMBER_PID")
 "$LOAD" put --endpoint "http://127.0.0.1:$PORT" --keys "$keys" --total "$puts" --connections 4 --calls 32 >/dev/null
-python3 "$ROOT/scripts/tests/compat/delay.py" $((PORT + 4)) $((PORT + 2)) "$round_trip_ms" &
+python3 "$ROOT/scripts/delay.py" "$round_trip_ms" $((PORT + 4)) $((PORT + 2)) &
 pids+=($!)
 # measure LABEL BINARY [FLAG...]
 measure() {

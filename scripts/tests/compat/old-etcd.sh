@@ -15,7 +15,8 @@ MEMBER_LOG=$work/log
 unset ETCDCTL_USER
 # A login takes a debug build seconds on a busy host.
 export ETCDCTL_DIAL_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s
-identity=(--initial-cluster "default=http://127.0.0.1:$((new + 1))" --initial-advertise-peer-urls "http://127.0.0.1:$((new + 1))")
+member_flags "$new"
+identity=("${IDENTITY[@]}")
 migrate=("$SERVER" migrate --from "127.0.0.1:$PORT" --data-dir "$work/new" "${identity[@]}")
 
 ctl() { etcdctl_at "$PORT" "$@" >/dev/null; }
@@ -61,8 +62,8 @@ rejected() {
 for binary in etcd-3.4 etcd-3.5 etcd; do
   echo "$binary"
   member_flags "$PORT"
-  "$PEERS/bin/$binary" --data-dir "$work/$binary" "${MEMBER_FLAGS[@]}" >>"$MEMBER_LOG" 2>&1 &
-  etcd=$!
+  launch_server "$PEERS/bin/$binary" --data-dir "$work/$binary"
+  etcd=$MEMBER_PID
   await "$etcd" ctl put gone 1
   ctl put leased 1 --lease "$(etcdctl_at "$PORT" lease grant 3600 | cut -d' ' -f2)"
   for n in 1 2 3; do ctl put key $n; done

@@ -14,4 +14,5 @@ set -euo pipefail
 : "${SERVER:=$ROOT/target/release/keelson}" "${PORT:=$(random_port)}"
 need 'run scripts/peers/etcd.sh and scripts/peers/old-etcd.sh' "$PEERS"/bin/{etcd,etcdctl,etcdutl,etcd-3.4,etcd-3.5}
 need 'build it, or set SERVER' "$SERVER"
+export PYTHONPATH=$ROOT/scripts
 exec python3 -B "$ROOT/scripts/tests/compat/round-trip/round_trip.py" "$SERVER" "$PEERS/bin" "$PORT" "${1:-$RANDOM}" "${2:-6}"

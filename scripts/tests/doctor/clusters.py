@@ -11,7 +11,9 @@ import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, Self
+from typing import Any
+
+import launcher
 
 SERVER, OLD, ETCDCTL = (os.environ[name] for name in ["SERVER", "OLD", "ETCDCTL"])
 EXIT_CODES = {"ok": 0, "warning": 1, "critical": 2, "unknown": 3}
@@ -26,27 +28,19 @@ def run(*words: str | Path, stdin: str = "") -> str:
 
 def until(what: str, attempt: Callable[[], Any], seconds: int = 90) -> None:
     """Repeats `attempt` until it raises no error."""
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            attempt()
-            return
-        except (AssertionError, OSError, RuntimeError) as error:
-            if time.monotonic() > deadline:
-                raise AssertionError(f"timed out: {what}") from error
-        time.sleep(1)
+    launcher.until(what, lambda: attempt() or True, seconds, pause=1, errors=(AssertionError, OSError, RuntimeError))
 
 
 def encode(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
-class Cluster:
+class Cluster(launcher.Members):
     """Members m1, m2 and so on, in the current directory. Member N runs with group ID N, by which nftables tells them apart."""
 
     def __init__(self, size: int, *flags: str, secure: bool = False) -> None:
-        self.size, self.flags, self.scheme = size, list(flags), "https" if secure else "http"
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        super().__init__(launcher.Processes(Path()), SERVER, range(1, size + 1), 22000, 10)
+        self.flags, self.scheme = list(flags), "https" if secure else "http"
         self.environment: dict[int, dict[str, str]] = {}
         self.access: list[str] = []
         self.longest = 0.0
@@ -54,17 +48,13 @@ class Cluster:
             self.issue("root", "ca")
             self.access = ["--cacert=ca.crt", "--cert=root.crt", "--key=root.key"]
 
-    def __enter__(self) -> Self:
-        return self
-
     def __exit__(self, *_: object) -> None:
-        for n in list(self.processes):
-            self.stop(n, signal.SIGKILL)
+        self.kill()
         print(f"   the longest run of doctor took {self.longest:.1f} s", flush=True)
 
-    def url(self, n: int, offset: int = 0) -> str:
-        """The client URL, or with an offset of 1 the peer URL."""
-        return f"{self.scheme}://127.0.0.1:{22000 + 10 * n + offset}"
+    def data_directory(self, n: int) -> Path:
+        """One level down, so that mN can be a mount."""
+        return Path(f"m{n}/data")
 
     def issue(self, name: str, ca: str, days: int = 400) -> None:
         request = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
@@ -75,10 +65,7 @@ class Cluster:
         run(*request, *extensions, *signed, "-keyout", f"{name}.key", "-out", f"{name}.crt")
 
     def start(self, n: int, *flags: str, binary: str = SERVER) -> None:
-        listed = ",".join(f"m{m}={self.url(m, 1)}" for m in range(1, max(n, self.size) + 1))
-        words = [binary, f"--name=m{n}", f"--data-dir=m{n}/data", f"--initial-cluster={listed}", "--bcrypt-cost=4"]
-        words += [f"--{flag}-client-urls={self.url(n)}" for flag in ["listen", "advertise"]]
-        words += [f"--{flag}-peer-urls={self.url(n, 1)}" for flag in ["listen", "initial-advertise"]]
+        words = ["--bcrypt-cost=4"]
         if self.access:
             if not Path(f"m{n}.crt").exists():
                 self.issue(f"m{n}", "ca")
@@ -87,20 +74,13 @@ class Cluster:
         else:
             words.append(f"--listen-status-urls={self.url(n, 2)}")
         Path(f"m{n}").mkdir(exist_ok=True)
-        with open(f"m{n}.log", "ab") as log:
-            environment = os.environ | self.environment.get(n, {})
-            self.processes[n] = subprocess.Popen([*words, *self.flags, *flags], stderr=log, env=environment, group=n)
+        self.launch(n, *words, *self.flags, *flags, binary=binary, env=os.environ | self.environment.get(n, {}), group=n)
 
     def found(self) -> None:
         """Starts the members that do not run yet, and waits until the cluster has no finding."""
-        for n in set(range(1, self.size + 1)) - set(self.processes):
+        for n in set(self.numbers) - set(self.running):
             self.start(n)
         self.healthy()
-
-    def stop(self, n: int, how: int = signal.SIGTERM) -> None:
-        process = self.processes.pop(n)
-        process.send_signal(how)
-        process.wait(60)
 
     def restart(self, n: int, *flags: str, binary: str = SERVER) -> None:
         """One step of the manual's rolling restart."""
@@ -115,7 +95,7 @@ class Cluster:
             assert reason in str(refusal), refusal
 
     def keelson(self, *words: str, stdin: str = "") -> str:
-        endpoints = ",".join(self.url(n) for n in sorted(self.processes)[:3])
+        endpoints = ",".join(self.url(n) for n in sorted(self.running)[:3])
         return run(SERVER, *words, f"--endpoints={endpoints}", *self.access, stdin=stdin)
 
     def etcdctl(self, *words: str, via: int = 1) -> Any:
@@ -134,11 +114,11 @@ class Cluster:
 
     def member_id(self, n: int) -> int:
         members = self.etcdctl("member", "list")["members"]
-        return int(next(member["ID"] for member in members if member["peerURLs"] == [self.url(n, 1)]))
+        return int(next(member["ID"] for member in members if member["peerURLs"] == [self.peer_url(n)]))
 
     def leader(self) -> int:
         leader = self.etcdctl("endpoint", "status")[0]["Status"]["leader"]
-        return next(n for n in self.processes if self.member_id(n) == leader)
+        return next(n for n in self.running if self.member_id(n) == leader)
 
     def findings(self, via: int = 1) -> Any:
         start = time.monotonic()
@@ -174,10 +154,10 @@ class Cluster:
     @contextlib.contextmanager
     def suspended(self, *members: int) -> Iterator[None]:
         for n in members:
-            self.processes[n].send_signal(signal.SIGSTOP)
+            self.running[n].send_signal(signal.SIGSTOP)
         yield
         for n in members:
-            self.processes[n].send_signal(signal.SIGCONT)
+            self.running[n].send_signal(signal.SIGCONT)
 
     @contextlib.contextmanager
     def cut(self, n: int, *peers: int) -> Iterator[None]:
@@ -192,7 +172,7 @@ class Cluster:
     def slow_syncs(self, n: int, milliseconds: int) -> Iterator[None]:
         calls = "fdatasync,fsync,pwritev2"
         words = ["strace", "-fqq", "-o/dev/null", f"-etrace={calls}", f"-einject={calls}:delay_enter={milliseconds}ms"]
-        with subprocess.Popen([*words, f"-p{self.processes[n].pid}"]) as strace:
+        with subprocess.Popen([*words, f"-p{self.running[n].pid}"]) as strace:
             try:
                 yield
             finally:

@@ -5,7 +5,7 @@
 #   scripts/tests/doctor/findings.sh [SCENARIO...]
 #
 # The scenarios are the functions of scenarios.py; by default all run. Needs root, since it runs in a network and mounts of its own.
-# Variables: SERVER (default: a debug build; libfaketime needs one that is linked dynamically), OLD (a binary of 0.1.6; built by default),
+# Variables: SERVER (default: a debug build; libfaketime needs one that is linked dynamically), OLD (a binary of 0.2.0; built by default),
 # HEALTHY_SECONDS (600), KEEP (keep data and logs).
 set -euo pipefail
 . "$(dirname "$0")/../../lib.sh"
@@ -17,9 +17,9 @@ need "scripts/peers/etcd.sh builds it" "$ETCDCTL"
 need_number HEALTHY_SECONDS "$HEALTHY_SECONDS"
 cd "$ROOT"
 [ -n "${SERVER:-}" ] || { step cargo build --locked --bin keelson; SERVER=${CARGO_TARGET_DIR:-target}/debug/keelson; }
-[ -n "${OLD:-}" ] || OLD=$(build_release 09fabe97)
+[ -n "${OLD:-}" ] || OLD=$(build_release c561b789)
 SERVER=$(realpath "$SERVER") OLD=$(realpath "$OLD") DIR=$(mktemp -d -t keelson-doctor.XXXXXX)
 export SERVER OLD DIR
 trap remove_unless_kept EXIT
-unshare --net --mount python3 -B scripts/tests/doctor/scenarios.py "$@" || finding "a scenario failed"
+PYTHONPATH=$ROOT/scripts unshare --net --mount python3 -B scripts/tests/doctor/scenarios.py "$@" || finding "a scenario failed"
 tell_findings

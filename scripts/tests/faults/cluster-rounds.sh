@@ -21,7 +21,7 @@ parse_options '--runs=RUNS --seed=SEED --profile=PROFILE --operations=OPERATIONS
 need "scripts/peers/etcd.sh builds it" "$PEERS/bin/etcdctl"
 need "cargo build --release" "$SERVER" "$SIMTEST"
 pause() { sleep "$(($1 / 1000)).$(printf %03d $(($1 % 1000)))"; }
-CLUSTER_OPTIONS=(--apart)
+APART=1 CLUSTER_OPTIONS=(--apart)
 
 hears() { # add|del A B: what B says to A is lost, or no longer
   nsenter "--net=/proc/$(cat "$DIR/m$3.net")/ns/net" ip route "$1" blackhole "10.77.0.$2"
@@ -36,14 +36,14 @@ links() { # add|del N HOW: cuts links of member N, or mends them
   3) hears "$1" $a "$2"; hears "$1" "$2" $a ;;
   esac
 }
-etcdctl() { "$PEERS/bin/etcdctl" --endpoints "http://10.77.0.1:$PORT" --command-timeout 5s "$@" 2>/dev/null; }
+etcdctl() { "$PEERS/bin/etcdctl" --endpoints "$(client_url 1)" --command-timeout 5s "$@" 2>/dev/null; }
 id_of() { # N: the id of member N; nothing if it is none; fails if nobody knows
   local all
   all=$(etcdctl member list) || return 1
   awk -F', ' -v url="//10.77.0.$1:" 'index($4, url) {print $1}' <<<"$all"
 }
 replace() { # N LOST: member N is removed, and comes back with an empty disk; with LOST=1 it has lost that before
-  local id until=$((SECONDS + 60)) peer="http://10.77.0.$1:$((PORT + 10 * ($1 - 1) + 1))" served logged log
+  local id until=$((SECONDS + 60)) served logged log
   late() { [ $SECONDS -ge $until ] && finding "m$1 $2 for 60 s"; }
   if [ "$2" = 1 ]; then
     kill_member "$1"
@@ -71,7 +71,7 @@ replace() { # N LOST: member N is removed, and comes back with an empty disk; wi
   done
   rm -rf "${DIR:?}/m$1"/*
   until id=$(id_of "$1") && [ -n "$id" ]; do
-    etcdctl member add "m$1" --peer-urls "$peer" >/dev/null || true
+    etcdctl member add "m$1" --peer-urls "$(peer_url "$1")" >/dev/null || true
     ! late "$1" 'cannot be added' || return 0
     pause 300
   done
@@ -83,7 +83,7 @@ replace() { # N LOST: member N is removed, and comes back with an empty disk; wi
   done
 }
 move_ranges() { # gives ranges to groups by chance, for ever
-  local ranges=("$SERVER" ranges --endpoints "http://10.77.0.1:$PORT") keys
+  local ranges=("$SERVER" ranges --endpoints "$(client_url 1)") keys
   while pause $((RANDOM % 500)); do
     # While nobody leads it is refused.
     mapfile -t keys < <("${ranges[@]}" --json 2>/dev/null | sed 's/.*"key":"\([^"]*\)".*/\1/')
@@ -98,7 +98,7 @@ run() { # SEED: one cluster, one workload; 1 if there is a finding
   DIR=$(mktemp -d -t keelson-cluster-rounds.XXXXXX)
   trap stop_cluster EXIT
   start_cluster || exit
-  "$SIMTEST" endpoint "http://10.77.0.1:$PORT" --operations "$OPERATIONS" --seed "$1" --profile "$PROFILE" \
+  "$SIMTEST" endpoint "$(client_url 1)" --operations "$OPERATIONS" --seed "$1" --profile "$PROFILE" \
     >"$DIR/summary.json" 2>/dev/null &
   local judge=$! rounds=0 n away pid how mover=''
   [ "$GROUP_COUNT" = 1 ] || { move_ranges & mover=$!; }

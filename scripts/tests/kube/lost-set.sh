@@ -72,10 +72,10 @@ before=$(checksums)
 [ "$(checksums)" = "$before" ] || finding "the backup changed its sources"
 revision=$(sed -n 's/^consistent up to revision //p' "$DIR/report")
 [ "$revision" -ge "$served" ] || finding "the backup ends at revision $revision, before $served"
-cluster=$(for n in 1 2 3 4 5 6; do echo "m$n=$(peer_url $n)"; done | paste -sd,)
 for n in 1 2 3 4 5 6; do
-  "$SERVER" restore --from "$DIR/rescue" --name m$n --data-dir "$DIR/m$n" --initial-advertise-peer-urls "$(peer_url $n)" \
-    --initial-cluster "$cluster" --initial-cluster-token cluster.sh "${FLAGS[@]}" || abort "member $n was not restored"
+  identify $n 1 2 3 4 5 6
+  "$SERVER" restore --from "$DIR/rescue" --data-dir "$DIR/m$n" "${IDENTITY[@]}" --initial-cluster-token cluster.sh "${FLAGS[@]}" ||
+    abort "member $n was not restored"
 done
 start_cluster 6
 

@@ -70,8 +70,8 @@ fi
 json_curl -f "$OBJECTS" | jq '.items[]' | summary | diff - <(summary "$DIR/kept" "$DIR/new") || finding "the list has other objects"
 
 store 4 member add m5 --peer-urls "$(peer_url 5)" >/dev/null
-start_added 5 --name m5 --listen-peer-urls "$(peer_url 5)" --initial-advertise-peer-urls "$(peer_url 5)" \
-  --initial-cluster "m4=$(peer_url 4),m5=$(peer_url 5)" --initial-cluster-state existing
+identify 5 4 5
+start_added 5 "${IDENTITY[@]}" --initial-cluster-state existing
 create last 1
 await "${ADDED_PIDS[5]}" has_object 5 last-1
 say "a new voter has joined the promoted standby"

@@ -82,9 +82,8 @@ say "growing to six members"
 sets add m4="$(peer_url 4)" m5="$(peer_url 5)" m6="$(peer_url 6)" --json >"$DIR/added.json" || abort "the set was not added"
 for n in 4 5 6; do
   mapfile -t joining < <(jq -r ".members[$((n - 4))].flags[]" "$DIR/added.json")
-  "$SERVER" "${joining[@]}" --data-dir "$DIR/m$n" --listen-peer-urls "$(peer_url $n)" --listen-client-urls "$(client_url $n)" \
-    --advertise-client-urls "$(client_url $n)" "${FLAGS[@]}" >>"$DIR/m$n.log" 2>&1 &
-  CHILDREN+=($!)
+  launch_member $n "${joining[@]}" "${FLAGS[@]}"
+  CHILDREN+=("$MEMBER_PID")
 done
 wait_for "set 1" "$TIMEOUT" active set_field 1 .state
 group=$(set_field 1 '.groups[0]') before=$(source_bytes)

@@ -6,6 +6,7 @@
 # scripts/tests/etcd-suite.sh calls it. The suite's members come first, in set 0. The others have their data and logs in DATA, use plain HTTP on
 # ports from 30000, and are killed when this member ends.
 set -euo pipefail
+. "$(dirname "$0")/../../lib.sh"
 FLAGS=("$@") SHARED=()
 while [ $# -gt 0 ]; do
   flag=$1
@@ -27,8 +28,9 @@ for ((n = ${#founders[@]}; n < 3 * SETS; n++)); do
 done
 SHARED+=(--initial-cluster="$CLUSTER" --replication-factor=3)
 for n in "${own[@]}"; do
-  client=http://127.0.0.1:$((30000 + 2 * n)) peer=http://127.0.0.1:$((30001 + 2 * n))
-  setpriv --pdeathsig KILL "$SERVER" --name "extra-$n" --data-dir "$DATA/$$-$n" --listen-client-urls "$client" --advertise-client-urls "$client" \
-    --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer" "${SHARED[@]}" </dev/null >"$DATA/$$-$n.log" 2>&1 &
+  peer=http://127.0.0.1:$((30001 + 2 * n))
+  listen_flags "http://127.0.0.1:$((30000 + 2 * n))" "$peer"
+  MEMBER_LOG=$DATA/$$-$n.log launch_server setpriv --pdeathsig KILL "$SERVER" --name "extra-$n" --data-dir "$DATA/$$-$n" \
+    --initial-advertise-peer-urls "$peer" "${SHARED[@]}"
 done
 exec "$SERVER" "${FLAGS[@]}" "${SHARED[@]}"

@@ -1,93 +1,33 @@
 """Clusters of etcd or Keelson on loopback, and their JSON API."""
 
 import json
-import signal
-import subprocess
-import time
 import urllib.request
-from collections.abc import Callable
-from http.client import HTTPException
-from pathlib import Path
 from typing import Any
 
+from launcher import Members, Processes, until
+
 Json = dict[str, Any]
-# What a request to a member that is down, frozen or without a leader raises.
-UNAVAILABLE = (OSError, HTTPException)
 DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def until(what: str, holds: Callable[[], object], seconds: float = 90) -> None:
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            if holds():
-                return
-        except UNAVAILABLE:
-            pass
-        assert time.monotonic() < deadline, f"timed out: {what}"
-        time.sleep(0.1)
+class Cluster(Members):
+    """Member N, from 0, serves clients at `port` + 2 N, and peers at the next port."""
 
-
-class Processes:
-    """Starts processes that log to one directory, and ends them all."""
-
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.started: list[subprocess.Popen[bytes]] = []
-
-    def start(self, name: str, command: list[str]) -> subprocess.Popen[bytes]:
-        with (self.directory / f"{name}.log").open("ab") as log:
-            self.started.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
-        return self.started[-1]
-
-    def run(self, name: str, command: list[str]) -> None:
-        assert self.start(name, command).wait(120) == 0, self.log(name)
-
-    def log(self, name: str) -> str:
-        return (self.directory / f"{name}.log").read_text()
-
-    def end(self) -> None:
-        for process in self.started:
-            process.kill()
-            process.wait()
-
-
-class Cluster:
-    """Member N serves clients at `port` + 2 N, and peers at the next port."""
+    stop_seconds = 90
 
     def __init__(self, processes: Processes, name: str, binary: str, port: int, size: int) -> None:
-        self.processes, self.name, self.binary = processes, name, binary
-        self.urls = [f"http://127.0.0.1:{port + 2 * n}" for n in range(size)]
-        self.peers = [f"http://127.0.0.1:{port + 2 * n + 1}" for n in range(size)]
-        self.endpoints = ",".join(self.urls)
-        self.running: dict[int, subprocess.Popen[bytes]] = {}
-
-    def identity(self, n: int) -> list[str]:
-        cluster = ",".join(f"m{index}={peer}" for index, peer in enumerate(self.peers))
-        directory = self.processes.directory / f"{self.name}{n}"
-        return [
-            f"--name=m{n}",
-            f"--data-dir={directory}",
-            f"--initial-cluster={cluster}",
-            f"--initial-advertise-peer-urls={self.peers[n]}",
-        ]
+        super().__init__(processes, binary, range(size), port, 2, name)
+        self.endpoints = ",".join(map(self.url, self.numbers))
 
     def start(self, *members: int) -> None:
         """Starts the given members, or all, and waits until they serve."""
-        chosen = members or range(len(self.urls))
+        chosen = members or self.numbers
         for n in chosen:
-            urls = [f"--listen-client-urls={self.urls[n]}", f"--advertise-client-urls={self.urls[n]}"]
-            command = [self.binary, *self.identity(n), *urls, f"--listen-peer-urls={self.peers[n]}"]
-            self.running[n] = self.processes.start(f"{self.name}{n}", command)
+            self.launch(n)
         until(f"{self.name} starts", lambda: all(self.revision(n) for n in chosen))
 
-    def stop(self, how: signal.Signals, *members: int) -> None:
-        for process in [self.running.pop(n) for n in members or list(self.running)]:
-            process.send_signal(how)
-            process.wait(90)
-
     def request(self, n: int, path: str, body: Json, timeout: float = 2) -> Json:
-        with DIRECT.open(f"{self.urls[n]}/v3/{path}", json.dumps(body).encode(), timeout) as response:
+        with DIRECT.open(f"{self.url(n)}/v3/{path}", json.dumps(body).encode(), timeout) as response:
             parsed: Json = json.loads(response.readline())
             return parsed
 

@@ -11,7 +11,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from members import Cluster, Processes, until
+from launcher import Processes, until
+from members import Cluster
 from workload import LONG_TTL, Workload
 
 SOURCES = ["etcd-3.4", "etcd-3.5", "etcd"]
@@ -47,13 +48,13 @@ class Round:
         # The comparison needs leases to expire on the source too.
         self.processes.run("disarm", [str(self.peers / "etcdctl"), "--endpoints", source.endpoints, "alarm", "disarm"])
         self.compare(source, migrated, revision)
-        source.stop(signal.SIGKILL)
+        source.kill()
         return migrated
 
     def mirror(self, migrated: Cluster, kind: str) -> None:
         snapshot = str(self.processes.directory / "snapshot.db")
         self.processes.run("save", [str(self.peers / "etcdctl"), "--endpoints", migrated.endpoints, "snapshot", "save", snapshot])
-        migrated.stop(signal.SIGKILL)
+        migrated.kill()
         source = Cluster(self.processes, "source", self.keelson, self.port + 8, 3)
         target = Cluster(self.processes, "target", str(self.peers / kind) if kind == "etcd" else self.keelson, self.port + 14, 3)
         imports = [self.keelson, "import", "--from", snapshot, "--bump-revision=0"]
@@ -93,7 +94,7 @@ class Round:
             cluster.running[n].send_signal(signal.SIGCONT)
             until("the member resumes", lambda: cluster.revision(n))
         else:
-            cluster.stop(how, n)
+            cluster.stop(n, how)
             time.sleep(self.chance.uniform(0, 1.5))
             cluster.start(n)
 

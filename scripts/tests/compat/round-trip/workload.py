@@ -7,7 +7,8 @@ import threading
 import time
 from collections import deque
 
-from members import UNAVAILABLE, Cluster, Json
+from launcher import UNAVAILABLE
+from members import Cluster, Json
 
 LONG_TTL = 3600
 WRITERS = 3
@@ -39,7 +40,7 @@ class Workload:
 
     def send(self, chance: random.Random, path: str, body: Json) -> Json:
         with contextlib.suppress(*UNAVAILABLE, ValueError):
-            return self.cluster.request(chance.randrange(len(self.cluster.urls)), path, body)
+            return self.cluster.request(chance.randrange(len(self.cluster.numbers)), path, body)
         return {}
 
     def write(self, chance: random.Random) -> None:
