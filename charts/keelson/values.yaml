@@ -54,7 +54,7 @@ service:
 backup:
   enabled: false
   # For a CronJob, in cron's format. Without it, a Deployment follows the cluster, and stores each write within seconds.
-  # An image up to 0.1.6 cannot follow, nor can --clean or --allow-stale in `args`: those get a CronJob for every four minutes.
+  # With --clean or --allow-stale in `args`, which a follower does not accept, a CronJob runs every four minutes.
   schedule: ""
   # Retention by age, such as 90min, 36h, 7d, 4w or "3 months". It replaces `keep`.
   keepFor: ""

@@ -10,9 +10,9 @@ set -euo pipefail
 keelson=$(realpath "$1") output=$(realpath "$2") work=$(mktemp -d)
 cd "$work"
 export ETCDCTL_ENDPOINTS=unix://m1:2379
-"$keelson" --data-dir data --listen-client-urls $ETCDCTL_ENDPOINTS --advertise-client-urls $ETCDCTL_ENDPOINTS \
-  --listen-peer-urls unix://m1:2380 2>log &
-member=$!
+listen_flags $ETCDCTL_ENDPOINTS unix://m1:2380
+MEMBER_LOG=log launch_server "$keelson" --data-dir data
+member=$MEMBER_PID
 trap 'kill $member; wait $member || true; rm -rf "$work"' EXIT
 age-keygen -o identity.txt
 for round in 1 2; do

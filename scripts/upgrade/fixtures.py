@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S python3 -B
 """Records what a release wrote and offered, for the tests in server/tests/program/releases.
 
     scripts/upgrade/fixtures.py RELEASE BINARY [FIRST_PORT]
@@ -7,7 +7,6 @@ RELEASE is a commit and BINARY its `keelson`, with its `keelson-operator`, `keel
 Needs etcdctl 3.6 or later on the PATH and six free ports on loopback.
 Writes simtest/compat/releases/RELEASE/: each NAME.tar.gz has data or backup directories and record.txt, what the release served
 from them. simtest/compat/surface.txt lists its subcommands, flags, routes, metrics and chart values.
-With `unreleased` as RELEASE, it writes only restored.tar.gz, to simtest/compat/formats/N/ for the newest version N of BINARY.
 """
 
 import base64
@@ -20,11 +19,13 @@ import subprocess
 import sys
 import tarfile
 import tempfile
-import time
 import zlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, Self
+from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from launcher import Members, Processes, until
 
 ROOT = Path(__file__).resolve().parents[2]
 OTHER_BINARIES = ("keelson-operator", "keelson-load", "simtest")
@@ -33,57 +34,40 @@ DEADLINE_SECONDS = 120
 
 
 def wait_for(condition: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + DEADLINE_SECONDS
-    while not condition():
-        if time.monotonic() > deadline:
-            sys.exit(f"timed out waiting for {what}")
-        time.sleep(0.1)
+    until(what, condition, DEADLINE_SECONDS, errors=())
 
 
-class Cluster:
+class Cluster(Members):
     """Members m1, m2, ... in one directory. Peers use Unix sockets there, so the fixtures need no fixed ports."""
 
     def __init__(self, binary: str, first_port: int, size: int) -> None:
         self.temporary = tempfile.TemporaryDirectory()
         self.directory = Path(self.temporary.name)
-        self.binary = binary
+        super().__init__(Processes(self.directory), binary, range(1, size + 1), first_port - 1, 1)
         self.ports = {f"m{n + 1}": first_port + n for n in range(size)}
         self.port = first_port
-        self.processes: list[subprocess.Popen[bytes]] = []
         self.login: list[str] = []
-
-    def __enter__(self) -> Self:
-        return self
 
     def __exit__(self, *_: object) -> None:
         self.kill()
         self.temporary.cleanup()
 
+    def peer_url(self, n: int) -> str:
+        return f"unix://m{n}:2380"
+
     def start(self, *flags: str) -> None:
-        for name, port in self.ports.items():
-            self.start_member(name, port, *flags)
+        for n in self.numbers:
+            self.start_member(n, *flags)
         wait_for(self.is_ready, "the members")
 
-    def start_member(self, name: str, port: int, *flags: str) -> None:
-        peers = ",".join(f"{peer}=unix://{peer}:2380" for peer in self.ports | {name: port})
-        command = [
-            self.binary, f"--name={name}", f"--data-dir={name}", f"--initial-cluster={peers}",
-            f"--listen-peer-urls=unix://{name}:2380", f"--initial-advertise-peer-urls=unix://{name}:2380",
-            f"--listen-client-urls=http://127.0.0.1:{port}", f"--advertise-client-urls=unix://{name}:2379",
-            "--log-segment-bytes=1048576", "--log-level=error", *flags,
-        ]
-        self.processes.append(subprocess.Popen(command, cwd=self.directory))
+    def start_member(self, n: int, *flags: str) -> None:
+        common = [f"--advertise-client-urls=unix://m{n}:2379", "--log-segment-bytes=1048576", "--log-level=error"]
+        self.launch(n, *common, *flags, cwd=self.directory, stderr=None)
 
     def is_ready(self) -> bool:
-        if any(process.poll() is not None for process in self.processes):
+        if any(process.poll() is not None for process in self.running.values()):
             sys.exit("a member has exited")
         return all(self.page("/readyz", port)[0] == 200 for port in self.ports.values())
-
-    def kill(self) -> None:
-        for process in self.processes:
-            process.kill()
-            process.wait()
-        self.processes = []
 
     def page(self, path: str, port: int | None = None) -> tuple[int | None, str]:
         connection = http.client.HTTPConnection("127.0.0.1", port or self.port, timeout=DEADLINE_SECONDS)
@@ -358,7 +342,7 @@ def save_with_standby(cluster: Cluster, out: Path) -> set[str]:
 
     compacted = fill(cluster)
     cluster.keelson("sets", "add-member", "0", "m2=unix://m2:2380", "--standby")
-    cluster.start_member("m2", cluster.port + 1, "--initial-cluster-state=existing")
+    cluster.start_member(2, "--initial-cluster-state=existing")
     wait_for(has_caught_up, "the standby's copy")
     wait_for(lambda: all(member.get("name") for member in cluster.get("member", "list")["members"]), "the standby's name")
     change_keys(cluster, "latest")
@@ -392,7 +376,7 @@ def save_recovered(binary: str, port: int, out: Path) -> None:
         cluster.archive(out / "recovered.tar.gz", "m1", "backup")
 
 
-def unreleased_format(binary: str, port: int) -> None:
+def save_restored(binary: str, port: int, out: Path) -> None:
     """Restores a backup of three groups twice: m1 has raised its revision and served, and `unstarted` has yet to."""
     with Cluster(binary, port, 1) as cluster:
         back_up_and_kill(cluster)
@@ -404,10 +388,7 @@ def unreleased_format(binary: str, port: int) -> None:
         compacted = cluster.revision()
         cluster.run("put", "/a/counter", "after")
         record(cluster, compacted)
-        newest = re.findall(r"^keelson_max_cluster_version (\d+)$", cluster.page("/metrics")[1], re.MULTILINE)[0]
         cluster.kill()
-        out = ROOT / "simtest" / "compat" / "formats" / newest
-        out.mkdir(exist_ok=True)
         cluster.archive(out / "restored.tar.gz", "m1", "unstarted")
 
 
@@ -440,6 +421,7 @@ def record_release(release: str, binary: str, port: int, out: Path) -> set[str]:
         lines |= further_metrics(cluster, "sets-metric")
         save(cluster, out, "two-sets", compacted)
     save_recovered(binary, port, out)
+    save_restored(binary, port, out)
     with Cluster(binary, port, 1) as cluster:
         lines |= {line for line in save_with_standby(cluster, out) if line.removeprefix("standby-") not in lines}
     with Cluster(binary, port, 3) as cluster:
@@ -456,9 +438,6 @@ def main() -> None:
     if len(words) not in (3, 4):
         sys.exit(__doc__)
     release, binary, port = words[1], str(Path(words[2]).resolve()), int((words + ["15500"])[3])
-    if release == "unreleased":
-        unreleased_format(binary, port)
-        return
     source(release, "Cargo.toml")  # Exits, before anything is written, unless it is a commit.
     out = ROOT / "simtest" / "compat" / "releases" / release
     out.mkdir(parents=True, exist_ok=True)

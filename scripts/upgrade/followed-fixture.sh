@@ -10,9 +10,9 @@ set -euo pipefail
 keelson=$(realpath "$1") output=$(realpath "$2") work=$(mktemp -d) follower=''
 cd "$work"
 export ETCDCTL_ENDPOINTS=unix://m1:2379
-"$keelson" --data-dir data --listen-client-urls $ETCDCTL_ENDPOINTS --advertise-client-urls $ETCDCTL_ENDPOINTS \
-  --listen-peer-urls unix://m1:2380 --raft-groups 3 --raft-boundaries h,p 2>log &
-member=$!
+listen_flags $ETCDCTL_ENDPOINTS unix://m1:2380
+MEMBER_LOG=log launch_server "$keelson" --data-dir data --raft-groups 3 --raft-boundaries h,p
+member=$MEMBER_PID
 trap 'stop_processes TERM "$follower" "$member"; rm -rf "$work"' EXIT
 age-keygen -o identity.txt
 has() { "$keelson" backup --to backup --list | grep -q "$1"; }

@@ -211,24 +211,12 @@ fn a_member_stays_cut_off_when_the_partition_of_another_ends() {
 }
 
 #[test]
-fn the_version_rises_under_load_although_the_leader_loses_power() {
+fn the_version_of_a_new_cluster_rises_although_the_leader_loses_power() {
     let first = json!({ "event": "version_rise", "strike": { "power_loss": 1 }, "ms": 200 });
     let mut scenario = json!(Plan { calm_ms: 5_000, duration_ms: 5_000, ..Plan::calm(1, 3) });
-    scenario["aims"] = json!([{ "at_ms": 2_000, "upgrades_from": 9, "pair": { "first": first } }]);
+    scenario["aims"] = json!([{ "at_ms": 0, "pair": { "first": first } }]);
     let coverage = &replay(&scenario)["coverage"];
     assert_eq!((&coverage["aimed_at_a_version_rise"], &coverage["power_cuts"]), (&json!(1), &json!(1)));
-}
-
-#[test]
-fn a_member_that_is_replaced_before_its_upgrade_joins_the_newer_cluster() {
-    let first = json!({ "event": "version_rise", "strike": "pause", "ms": 10 });
-    let mut plan = Plan { calm_ms: 14_000, duration_ms: 14_000, watchers: 0, keepers: 0, ..Plan::calm(1, 3) };
-    plan.clients.truncate(1);
-    let mut scenario = json!(plan);
-    let replace = json!({ "replace": { "lost": false, "learner": true, "away_ms": 1_000 } });
-    scenario["faults"] = json!([{ "at_ms": 6_000, "member": 0, "fault": replace }]);
-    scenario["aims"] = json!([{ "at_ms": 13_000, "upgrades_from": 9, "pair": { "first": first } }]);
-    assert_eq!(replay(&scenario)["coverage"]["members_replaced"], 1);
 }
 
 #[test]

@@ -11,9 +11,6 @@
 {{- if and $s3.caKey (not (or $s3.caSecretName $s3.caConfigMapName)) }}
   {{- fail "backup.s3.caKey needs backup.s3.caSecretName or backup.s3.caConfigMapName" }}
 {{- end }}
-{{- if and (eq (toString $s3.addressingStyle) "virtual") (regexMatch "^v?0\\.1\\.[0-3]($|[-+])" (toString .Values.image.tag)) }}
-  {{- fail (printf "backup.s3.addressingStyle=virtual needs an image newer than 0.1.3, but image.tag is %v" .Values.image.tag) }}
-{{- end }}
 {{- end }}
 
 {{- /* Takes the value `backup`. */}}

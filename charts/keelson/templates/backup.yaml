@@ -1,18 +1,11 @@
 {{- if (.Values.backup).enabled }}
 {{- $backup := .Values.backup }}
 {{- include "keelson.check-s3" . }}
-{{- if and $backup.keepFor (regexMatch "^v?0\\.1\\.[012]($|[-+])" (toString .Values.image.tag)) }}
-{{- fail (printf "backup.keepFor needs an image newer than %v. Set a newer image.tag, or use backup.keep." .Values.image.tag) }}
-{{- end }}
-{{- if and (not (regexMatch "^([0-9]+[hd])?$" ($backup.keepFor | default ""))) (regexMatch "^v?0\\.1\\.3($|[-+])" (toString .Values.image.tag)) }}
-{{- fail (printf "backup.keepFor=%s needs an image newer than %v. Set a newer image.tag, or give the time in days, such as 30d." $backup.keepFor .Values.image.tag) }}
-{{- end }}
 {{- /* The name of a CronJob has at most 52 characters. */}}
 {{- $name := printf "%s-backup" (include "keelson.name" . | trunc 45 | trimSuffix "-") }}
 {{- $to := printf "--to=%s" ($backup.s3.url | default (printf "/backups/%s" $backup.volume.directory)) }}
 {{- $claim := $backup.volume.existingClaim | default $name }}
-{{- $isOldImage := regexMatch "^v?0\\.1\\.[0-6]($|[-+])" (toString .Values.image.tag) }}
-{{- $follows := not (or $backup.schedule $isOldImage (regexMatch "\"--(clean|allow-stale)\"" (toJson $backup.args))) }}
+{{- $follows := not (or $backup.schedule (regexMatch "\"--(clean|allow-stale)\"" (toJson $backup.args))) }}
 {{- $job := lookup "batch/v1" "CronJob" .Release.Namespace $name }}
 {{- $follower := lookup "apps/v1" "Deployment" .Release.Namespace $name }}
 {{- if or ($job.status).lastSuccessfulTime ($follower.status).availableReplicas }}

@@ -1,8 +1,7 @@
 //! Collects what each member reports about its own health. The report is the [`Monitor`]'s, and opaque here.
 //! This module adds what only the transport knows: which peers a member reaches, and how its clock differs.
 //!
-//! The request is a [`kinds::ACTIVITY`] with the field `health`. A member of 0.1.6 ignores that field, and its
-//! response has none of the fields of a [`HealthResponse`].
+//! The request is a [`kinds::ACTIVITY`] with the field `health`.
 //!
 //! [`Monitor`]: crate::Monitor
 
@@ -17,7 +16,7 @@ use crate::types::{Boxed, HealthDetail, boxed};
 /// One member's response to [`crate::Store::member_health`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberHealth {
-    /// The result of its [`crate::Monitor::health`]; `None` from a member of 0.1.6.
+    /// The result of its [`crate::Monitor::health`].
     pub report: Option<String>,
     /// The members that did not respond to it within a second.
     pub unreachable: Vec<u64>,

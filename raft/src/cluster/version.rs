@@ -1,5 +1,6 @@
 //! Raises the cluster version to the highest format version that all members support. The home group's leader
 //! does it. Its fence has raised the version to [`FormatVersion::OLDEST`] before, without these steps.
+//! So they are taken only in a release that adds a format.
 //!
 //! 1. Every member, learners included, must be connected and have announced a higher maximum. A disconnected
 //!    member counts as too old. The exception is a founder that has never served, and does not connect within

@@ -178,7 +178,7 @@ impl Base {
         compression.set_dictionaries(&stored.home.dictionaries, &engine)?;
         let tail = Arc::new(Tail::new(stored.home.revision));
         let awaits_bump = !config.identity.bump_above.is_empty() && stored.home.members.is_empty();
-        let availability = Arc::new(Availability::new(awaits_bump));
+        let availability = Arc::new(Availability::new(awaits_bump, versions.build().min_version()));
         if !stored.home.members.is_empty() {
             availability.note_version(stored.home.cluster_version);
         }

@@ -88,7 +88,7 @@ pub struct Report {
     pub keys: Vec<KeyRates>,
     /// Request rates by user, IP address and user agent.
     pub clients: Vec<ClientRates>,
-    /// Requests per second that a rate limit, a quota or overload rejected. Members of 0.1.6 report none.
+    /// Requests per second that a rate limit, a quota or overload rejected.
     pub rejected_per_second: f64,
     /// Those requests by client and prefix.
     pub rejections: Vec<Rejections>,

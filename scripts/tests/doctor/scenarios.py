@@ -202,23 +202,23 @@ def clocks() -> None:
 
 
 def releases() -> None:
-    held = "--max-cluster-version=9"
     with Cluster(3) as cluster:
-        for n in 1, 2, 3:
+        # Only the old release has a version to hold.
+        cluster.start(1, "--max-cluster-version=9", binary=OLD)
+        for n in 2, 3:
             cluster.start(n, binary=OLD)
-        cluster.healthy()
-        cluster.restart(1, held)
         cluster.expect("version-held", [1])
-        with cluster.writing("/load/", 2), cluster.slow_syncs(1, 4500):
-            until("m1 is known to lag", lambda: cluster.refuses_to_stop(2, "m1 is not ready"))
-        cluster.restart(2, held)
-        cluster.expect("releases-differ", [3], "0.1.6 on m3")
-        cluster.expect("releases-differ", [3], "0.1.6 on m3", via=3, page=False)
+        cluster.stop(1)
+        cluster.start(1, binary=OLD)
+        cluster.healthy()
+        cluster.restart(1)
+        cluster.restart(2)
+        cluster.expect("releases-differ", [3], "0.2.0 on m3")
+        cluster.expect("releases-differ", [3], "0.2.0 on m3", via=3, page=False)
         cluster.stop(2)
         cluster.expect("member-down", [2], via=3, page=False)
         cluster.start(2)
         cluster.restart(3, "--max-txn-ops=64")
-        cluster.restart(1)
         cluster.expect("flags-differ", [3], "--max-txn-ops is 64 on m3")
         cluster.restart(3)
         cluster.healthy()

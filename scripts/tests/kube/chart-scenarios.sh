@@ -4,14 +4,14 @@
 #   scripts/tests/kube/chart-scenarios.sh [trial | upgrade | scaling | failures | restore | sets]...      default: all
 #
 # nodes.sh describes the cluster and what it needs.
-# env: SERVER (default target/release/keelson). OLD is the server of RELEASE (default 09fabe97), and is built from git if unset.
+# env: SERVER (default target/release/keelson). OLD is the server of RELEASE (default c561b789), and is built from git if unset.
 #      PEERS (default ~/.cache/keelson-peers) has Kubernetes, helm and etcdctl.
 set -euo pipefail
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 SCENARIOS=(trial upgrade scaling failures restore sets)
 for scenario; do [[ " ${SCENARIOS[*]} " == *" $scenario "* ]] || usage; done
-RELEASE=${RELEASE:-09fabe97}
+RELEASE=${RELEASE:-c561b789}
 SERVER=$(realpath -m "${SERVER:-${CARGO_TARGET_DIR:-target}/release/keelson}")
 need "build it, or set SERVER" "$SERVER"
 OLD=${OLD:-$(build_release "$RELEASE")}

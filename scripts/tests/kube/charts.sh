@@ -54,7 +54,7 @@ S3=backup.enabled=true,backup.s3.url=s3://b
 renders $S3,backup.s3.caSecretName=ca 'secret: secretName: "ca" items: [{key: "ca.crt", path: ca.crt}]' AWS_CA_BUNDLE
 renders $S3,backup.s3.insecureSkipVerify=true 'AWS_ALLOW_INVALID_CERTIFICATES value: "true"'
 renders backup.enabled=true 'kind: Deployment' '- backup - --follow'
-for values in backup.schedule=@hourly image.tag=0.1.6 'backup.args[0]=--clean'; do
+for values in backup.schedule=@hourly 'backup.args[0]=--clean'; do
   renders "backup.enabled=true,$values" 'kind: CronJob' 'restartPolicy: Never' '- backup #'
 done
 renders backup.enabled=true 'sync-options: Prune=false,Delete=false'
@@ -105,11 +105,8 @@ refuse "endpoint" keelson --set allowInsecure=true,$S3,backup.s3.endpoint=s3.exa
 refuse "only one of" keelson --set allowInsecure=true,$S3,backup.s3.caSecretName=ca,backup.s3.insecureSkipVerify=true
 refuse "caKey needs" keelson --set allowInsecure=true,$S3,backup.s3.caKey=ca.pem
 refuse "remove AWS_REGION" keelson --set "allowInsecure=true,$S3,backup.s3.region=a,backup.env[0].name=AWS_REGION"
-refuse "needs an image newer" keelson --set allowInsecure=true,$S3,backup.s3.addressingStyle=virtual,image.tag=0.1.3
-refuse "needs an image newer" keelson --set allowInsecure=true,backup.enabled=true,backup.keepFor=4w,image.tag=0.1.3
 refuse "keepFor" keelson --set allowInsecure=true,backup.keepFor=0d
 refuse "keepFor" keelson --set allowInsecure=true,backup.keepFor=1m
-refuse "needs an image newer" keelson --set allowInsecure=true,backup.enabled=true,backup.keepFor=7d,image.tag=0.1.2
 refuse "recipients" keelson --set 'allowInsecure=true,backup.enabled=true,backup.encryption.recipients[0]='
 refuse "maxUnavailabel" keelson-operator --set maxUnavailabel=1
 refuse "providers" keelson-operator --set providers.x.gcp.zone=a

@@ -41,14 +41,12 @@ await() { # WHAT COMMAND...
 }
 
 start() { # MEMBER BINARY HOLD
-  local n cluster='' flags=("$LAYOUT_FLAG" --raft-boundaries "h,p")
-  for n in "${VOTERS[@]}"; do cluster+="${cluster:+,}m$n=$(peer_url "$n")"; done
-  if [ "$1" = 7 ]; then cluster+=",m7=$(peer_url 7)" flags=(--initial-cluster-state existing); fi
-  KEELSON_MAX_CLUSTER_VERSION=$3 "$2" --name "m$1" --data-dir "$DIR/m$1" --initial-cluster "$cluster" \
-    --listen-client-urls "$(client_url "$1")" --advertise-client-urls "$(client_url "$1")" \
-    --listen-peer-urls "$(peer_url "$1")" --initial-advertise-peer-urls "$(peer_url "$1")" \
-    --strict-reconfig-check=false --memtable-bytes 1048576 --log-segment-bytes 1048576 "${flags[@]}" >>"$DIR/m$1.log" 2>&1 &
-  MEMBERS[$1]=$!
+  local cluster=("${VOTERS[@]}") flags=("$LAYOUT_FLAG" --raft-boundaries "h,p")
+  if [ "$1" = 7 ]; then cluster+=(7) flags=(--initial-cluster-state existing); fi
+  identify "$1" "${cluster[@]}"
+  KEELSON_MAX_CLUSTER_VERSION=$3 SERVER=$2 launch_member "$1" "${IDENTITY[@]}" \
+    --strict-reconfig-check=false --memtable-bytes 1048576 --log-segment-bytes 1048576 "${flags[@]}"
+  MEMBERS[$1]=$MEMBER_PID
 }
 stop() { # MEMBER SIGNAL
   kill "-$2" "${MEMBERS[$1]}"

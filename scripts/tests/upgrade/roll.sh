@@ -4,16 +4,17 @@
 # otherwise a rollback must still work. It does so for each number of raft groups, and then for six members in two replica sets.
 # In each roll, leadership passes between the two binaries in both directions.
 # On the way, learners copy the compacted store and must serve the voters' data: a new binary from old members, an old binary from
-# new members under the hold, and a new binary from new members without it. Last, one member is upgraded below the oldest supported version.
+# new members under the hold, and a new binary from new members without it. Last, one member is upgraded below the oldest supported version,
+# first in a cluster that is held there.
 #
-#   [RELEASE=09fabe97 | OLD=path] [NEW=path] [PORT=15000] [RAFT_GROUPS="1 3"] [TWO_SETS=1] scripts/tests/upgrade/roll.sh
+#   [RELEASE=c561b789 | OLD=path] [NEW=path] [PORT=15000] [RAFT_GROUPS="1 3"] [TWO_SETS=1] scripts/tests/upgrade/roll.sh
 #
 # Without OLD the release is built from git, and without NEW this checkout is. Uses 70 ports from PORT on, on 127.0.0.1.
 # RAFT_GROUPS="" runs only the sets. TWO_SETS=0 skips them.
 # Needs curl and jq. After a failure the data directories and logs are kept.
 set -euo pipefail
 export LC_ALL=C
-RELEASE=${RELEASE:-09fabe97}
+RELEASE=${RELEASE:-c561b789}
 . "$(dirname "$(realpath "$0")")/members.sh"
 
 takes_lead() { # MEMBER: only the leader accepts the request
@@ -69,16 +70,18 @@ join_learner() { # WHO BINARY HOLD: compacts, starts a learner, and compares its
   echo "  $1 has the same $(wc -l <"$DIR/m7.keys") keys as member 1"
 }
 identity_and_sizes() { cat "$1/IDENTITY"; find "$1" -type f ! -name LOCK -printf '%P %s %T@\n' | sort; }
-old_is_rejected() {
+refuses_directory() { # BINARY HOLD TEXT: stops member 3, which then must not start like that
   local before
   stop 3 TERM
   before=$(identity_and_sizes "$DIR/m3")
-  start 3 "$OLD" 0
-  await "the old binary to exit" has_ended "${MEMBERS[3]}"
-  if wait "${MEMBERS[3]}"; then fail "the old binary exited without an error"; fi
-  tail -n 1 "$DIR/m3.log" | grep 'but this binary supports versions' | sed 's/^/    /' ||
-    fail "the old binary did not reject the directory by name"
-  [ "$before" = "$(identity_and_sizes "$DIR/m3")" ] || fail "the old binary changed the directory"
+  start 3 "$1" "$2"
+  await "$1 to exit" has_ended "${MEMBERS[3]}"
+  if wait "${MEMBERS[3]}"; then fail "$1 exited without an error"; fi
+  tail -n 2 "$DIR/m3.log" | grep "$3" | sed 's/^/    /' || fail "$1 did not say: $3"
+  [ "$before" = "$(identity_and_sizes "$DIR/m3")" ] || fail "$1 changed the directory"
+}
+old_is_rejected() {
+  refuses_directory "$OLD" 0 'but this binary supports versions'
   start 3 "$NEW" 0
   ready 3
   add_learner
@@ -133,13 +136,26 @@ for LAYOUT in $LAYOUTS; do
   end_layout "$outcome"
 done
 
-# Member 3 is down, so an old leader cannot raise the version. The new member must not keep the old one from writing to any group.
-echo "a new member at cluster version 8"
-LAYOUT=3
+LOWER=$((OLD_VERSION - 1)) LAYOUT=3
+echo "a new member in a cluster that is held at version $LOWER"
 begin_layout
-for member in 1 2 3; do start "$member" "$OLD" 8; done
+for member in 1 2 3; do start "$member" "$OLD" "$LOWER"; done
 for member in 1 2 3; do ready "$member"; done
-for member in 1 2 3; do stop "$member" TERM; done
+write 1 & WRITERS+=($!)
+progress
+refuses_directory "$NEW" "$LOWER" 'first restart every member on that release without the flag'
+start 3 "$NEW" 0
+await "member 3 to reject its peers" grep 'remove its --max-cluster-version' "$DIR/m3.log"
+progress
+! get 3 /readyz >/dev/null || fail "member 3 serves beside held members"
+stop 3 TERM
+start 3 "$OLD" 0
+ready 3
+all_at "$LOWER"
+end_layout "member 3 rolled back"
+
+# Member 3 is down, so an old leader cannot raise the version. The new member must not keep the old one from writing to any group.
+echo "a new member at cluster version $LOWER"
 start 2 "$OLD" 0
 start 1 "$NEW" 0
 ready 2
@@ -147,12 +163,13 @@ for _ in $(seq 50); do
   for prefix in "${PREFIXES[@]}"; do await "a put through member 2" post 2 kv/put "{\"key\":\"$prefix\"}"; done
   sleep 0.2
 done
-if is_at 1 9 >/dev/null; then
+if is_at 1 "$OLD_VERSION" >/dev/null; then
   echo "  it has won the election, and raised the version"
 else
-  curl -s --noproxy '*' -m 10 "$(client_url 1)/readyz" | grep -o "cluster version is below 9" | sed 's/^/  /' || fail "member 1 does not say that it waits"
+  curl -s --noproxy '*' -m 10 "$(client_url 1)/readyz" | grep -o "cluster version is below $OLD_VERSION" | sed 's/^/  /' || fail "member 1 does not say that it waits"
 fi
 start 3 "$OLD" 0
 ready 1
-all_at 9
+all_at "$OLD_VERSION"
+verify "raised"
 echo "passed"

@@ -11,7 +11,7 @@ export LC_ALL=C
 RELEASE=${RELEASE:-30f283f4}
 . "$(dirname "$(realpath "$0")")/members.sh"
 
-WAY="upgrade all members to 0.1.6 first, or stop all members"
+WAY="upgrade all members to 0.2.0 first, or stop all members"
 
 raise_halfway() { # member 2 cannot record the version, so only the others' directories are marked
   local member
@@ -62,7 +62,7 @@ for LAYOUT in $LAYOUTS; do
   done
   await "member 1 to reject member 2" grep "$WAY" "$DIR/m1.log"
   grep -m 1 -o "member [0-9a-f]* runs a release[^\"]*" "$DIR/m1.log" | sed 's/^/    /'
-  await "a majority to raise the version" is_at 1 9
+  await "a majority to raise the version" is_at 1 10
   progress
   stop 2 KILL
   start 2 "$NEW" 0

@@ -11,8 +11,7 @@ use crate::common::{Connection, page, soon};
 
 #[tokio::test]
 async fn a_survivor_never_serves_without_the_authentication_that_it_acknowledged() {
-    // A late raise of the version would be an entry that tells the survivor what is committed.
-    let mut hosts = Hosts::new("--bcrypt-cost=4 --max-cluster-version=9").found(3);
+    let mut hosts = Hosts::new("--bcrypt-cost=4").found(3);
     let address = hosts.address(0);
     soon(put(&address, "k", "secret")).await;
     enable_auth(Connection::new(address).await, &[("root", "root")], None).await;

@@ -14,7 +14,7 @@ use tower::Service as _;
 
 use crate::common::hosts::Hosts;
 use crate::common::kv::{open_watch, put, try_put, watch_of};
-use crate::common::program::{READY, Running};
+use crate::common::program::Running;
 use crate::common::surroundings::SlowSyncs;
 use crate::common::{Connection, page, soon, until};
 
@@ -105,23 +105,4 @@ async fn a_keepalive_that_requires_a_leader_outlasts_the_stalled_disk_of_a_forme
     assert!(ended.is_err(), "{ended:?}");
     renew.send(LeaseKeepAliveRequest { id }).unwrap();
     assert_eq!(soon(renewed.message()).await.unwrap().unwrap().ttl, 600);
-}
-
-#[tokio::test]
-async fn a_member_responds_while_its_disk_stalls_the_raise_of_the_cluster_version() {
-    let (mut hosts, syncs) = (Hosts::new(""), SlowSyncs::new(Duration::ZERO));
-    let stalled = hosts.address(2);
-    hosts.spawn(0, 3, "");
-    hosts.start(1, 3, "--max-cluster-version=9");
-    hosts.logs(0, READY);
-    let (_follower, lines) = Running::ready(syncs.apply(&mut hosts.command(2, 3, "")));
-
-    syncs.set_delay(Duration::from_secs(3600));
-    hosts.kill(1);
-    hosts.spawn(1, 3, "");
-    until(async || hosts.root().join("m2/IDENTITY.new").exists()).await;
-    assert!(soon(page(stalled, "GET", "/version")).await.text.contains(r#""keelsoncluster":"9""#));
-
-    syncs.set_delay(Duration::ZERO);
-    lines.find(&format!(r#""cluster_version":{}"#, raft::FormatVersion::NEWEST));
 }

@@ -12,7 +12,8 @@ async fn the_version_is_held_then_raised_and_shown_everywhere() {
     let client = port();
     let (address, args) = (local(client), member(dir.path(), client, port()));
     let list = |more: &[&str]| run_at(address, &[&["versions"], more].concat()).expect("listed");
-    for (flag, version, column) in [("9", 9, "9 (held; supports 10)"), ("0", 10, "10")] {
+    let version = 10;
+    for flag in ["10", "0"] {
         let (running, lines) = Running::ready(keelson(&args).env("KEELSON_MAX_CLUSTER_VERSION", flag));
         let first: Value = serde_json::from_str(&lines.find("")).expect("JSON");
         assert_eq!(
@@ -34,15 +35,14 @@ async fn the_version_is_held_then_raised_and_shown_everywhere() {
         }
         let table = list(&[]);
         assert!(table.starts_with(&format!("Cluster version: {version}\n")), "{table}");
-        assert!(table.contains(KEELSON_COMMIT) && table.trim_end().ends_with(column), "{table}");
+        assert!(table.contains(KEELSON_COMMIT) && table.trim_end().ends_with("10"), "{table}");
         let listed: Value = serde_json::from_str(&list(&["--json"])).expect("JSON");
         assert_eq!(listed["members"][0]["max_cluster_version"], version);
         running.end("TERM");
     }
     for (flag, want) in [
-        ("9", "(IDENTITY) has format version 10, above --max-cluster-version=9"),
-        ("8", "To keep that rollback, stay on 0.1.6; to give it up, set the flag to 9"),
-        ("11", "--max-cluster-version must be 0, or from 9 to 10"),
+        ("9", "first restart every member on that release without the flag"),
+        ("11", "--max-cluster-version must be at most 10"),
     ] {
         fails(keelson(&args).args(["--max-cluster-version", flag]), want);
     }

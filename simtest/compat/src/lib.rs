@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 /// The commits of all releases, oldest first.
 pub const RELEASES: &[&str] = &[
     "c6e6d92", "1068678", "26b16b3", "26ac069", "5bcff03", "76b3ec2", "d0553f03", "30f283f4", "d1a992d1",
-    "09fabe97",
+    "09fabe97", "c561b789",
 ];
 
 /// The path of a file that was recorded for `release`.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raft::{Build, Origin, Store};
+use raft::{Origin, Store};
 use server_base::settings::Settings;
 use server_member::serve::End;
 
@@ -297,11 +297,6 @@ impl Computer {
         self.start_ms = self.start_ms.map(|at| at.min(now_ms));
     }
 
-    /// Sets the build that later processes announce.
-    pub(super) fn set_build(&mut self, build: Build) {
-        self.settings.dialer = self.settings.dialer.clone().announcing(build);
-    }
-
     /// The store of the running process, once it is open.
     pub(super) fn store(&self) -> Option<Store> {
         self.running.as_ref()?.wire.store.lock().clone()
@@ -371,8 +366,6 @@ impl Computer {
         self.leave(now_ms + 1);
         self.take_new_disk();
         self.settings.bootstrap = Ok(origin);
-        // The cluster version may have risen since the old member was removed.
-        self.set_build(Build::default());
         self.leaves = false;
         self.is_wiped = false;
     }

@@ -4,7 +4,7 @@
 //! It includes the store ID, a random number generated when the store was created. A member that lost its data has a
 //! new one, and peers reject it under its old member ID, because it may have forgotten entries that it acknowledged.
 //!
-//! LAYOUT of the file `IDENTITY` (see `sealed_json`): `{"format":9,"store_id":N,"origin":{"cluster_id":N,"member_id":N,
+//! LAYOUT of the file `IDENTITY` (see `sealed_json`): `{"format":10,"store_id":N,"origin":{"cluster_id":N,"member_id":N,
 //! "founds":B,"members":[...]}}`. With replica sets, `"set"` and a founder's `"replication_factor"` follow.
 
 use bytes::Bytes;
@@ -202,14 +202,14 @@ impl Identity {
         })
     }
 
-    /// Durably raises the format version of this member's directory; never lowers it.
+    /// Durably raises the format version of this member's directory; never lowers it. Creates the file if there is none.
     pub(crate) fn raise_format(&self, disk: &dyn Disk, format: FormatVersion) -> Result<()> {
-        let stored = Identity::load(disk)?.unwrap_or_else(|| self.clone());
-        if stored.format < format {
-            return Identity { format, ..stored }.update(disk);
+        match Identity::load(disk)? {
+            None => Identity { format: format.max(self.format), ..self.clone() }.update(disk),
+            Some(stored) if stored.format < format => Identity { format, ..stored }.update(disk),
+            // An earlier attempt may have failed after its rename.
+            Some(_) => disk.sync_dir().map_err(|error| Error::Storage(format!("{FILE}: {error}"))),
         }
-        // An earlier attempt may have failed after its rename.
-        disk.sync_dir().map_err(|error| Error::Storage(format!("{FILE}: {error}")))
     }
 
     /// Raises this identity's format version to at least `format`, in memory only.
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn a_full_disk_is_no_fatal_error_for_a_joining_member() {
         let (disk, identity) = (MemoryDisk::new(), Identity::new(Origin::alone(1, Member::default()), 3));
-        identity.store(&disk).unwrap();
+        Identity { format: FormatVersion::V9, ..identity.clone() }.store(&disk).unwrap();
         disk.set_room(0);
         assert_eq!(identity.record_set(&disk, 1), Err(Error::NoSpace));
         assert_eq!(identity.raise_format(&disk, FormatVersion::NEWEST), Err(Error::NoSpace));

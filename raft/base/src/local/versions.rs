@@ -12,7 +12,7 @@ use super::identity::Identity;
 use crate::types::{Build, Error, FormatVersion, Result, check_readable};
 
 /// The oldest release that this one runs beside.
-const OLDEST_PEER: [u32; 3] = [0, 1, 6];
+const OLDEST_PEER: [u32; 3] = [0, 2, 0];
 
 /// The version information that a member appends to the peer handshake's request or response. Later releases
 /// may append fields.
@@ -69,7 +69,7 @@ impl Versions {
         let versions = Versions::load(disk, build)?;
         if let Some(identity) = Identity::load(disk)? {
             // Also if it is marked already: the last process may have ended before its mark was durable.
-            let version = identity.format_version().max(FormatVersion::OLDEST);
+            let version = identity.format_version().max(build.min_version());
             versions.mark(disk, &identity, version).map_err(|error| match error {
                 Error::NoSpace => Error::Storage(format!(
                     "{}: the disk is too full to record format version {version}; free some space, and start again",
@@ -83,13 +83,13 @@ impl Versions {
 
     /// Whether this member has applied a cluster version that it can run at. Once true, it stays true.
     pub fn is_supported(&self) -> bool {
-        self.cluster() >= FormatVersion::OLDEST
+        self.allows(self.build.min_version())
     }
 
     /// Waits until [`Versions::is_supported`].
     pub async fn until_supported(&self) {
         // The sender lives as long as this.
-        _ = self.subscribe().wait_for(|version| *version >= FormatVersion::OLDEST).await;
+        _ = self.subscribe().wait_for(|version| *version >= self.build.min_version()).await;
     }
 
     /// Whether the formats of `version` may be written and sent. Once true, it stays true.
@@ -159,7 +159,7 @@ impl Versions {
     }
 
     pub fn announcement(&self) -> Announcement {
-        Announcement { min_version: self.cluster().max(FormatVersion::OLDEST), build: self.build.clone() }
+        Announcement { min_version: self.cluster().max(self.build.min_version()), build: self.build.clone() }
     }
 
     /// Records the announcement in a peer's hello.

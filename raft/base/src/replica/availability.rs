@@ -57,6 +57,8 @@ pub struct Availability {
     is_unconfirmed: AtomicBool,
     awaits_bump: AtomicBool,
     is_forming: AtomicBool,
+    /// The lowest cluster version that the member runs at.
+    min_version: FormatVersion,
     is_version_too_low: AtomicBool,
     lacks_files: AtomicBool,
     /// Whether the member lags the majority, as determined by `cluster::lag`.
@@ -73,8 +75,8 @@ pub struct Availability {
 
 impl Availability {
     /// The availability of a member that has not replayed its log yet.
-    pub fn new(awaits_bump: bool) -> Availability {
-        Availability { awaits_bump: awaits_bump.into(), ..Availability::default() }
+    pub fn new(awaits_bump: bool, min_version: FormatVersion) -> Availability {
+        Availability { awaits_bump: awaits_bump.into(), min_version, ..Availability::default() }
     }
 
     /// Notes that a compaction is visible. The first one of a restored cluster is its bump.
@@ -95,7 +97,7 @@ impl Availability {
 
     /// Notes the cluster version of a state that has members. A new cluster has neither before its first leader.
     pub fn note_version(&self, version: FormatVersion) {
-        let is_too_low = version < FormatVersion::OLDEST;
+        let is_too_low = version < self.min_version;
         if self.is_version_too_low.swap(is_too_low, Ordering::AcqRel) != is_too_low {
             self.changes.send_replace(());
         }

@@ -17,8 +17,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Error, Result};
-
 /// Covers the lost writes where no line does.
 const BUMP_MIN: i64 = 1_000_000_000;
 /// The first line at `EPOCH_MS`. It lies ten minutes above that of release 0.1.6, which accepted a time that far ahead.
@@ -34,21 +32,16 @@ const END_MS: u64 = EPOCH_MS + (TARGET_MAX / REVISIONS_PER_MS).cast_unsigned();
 const WEEK_MS: u64 = 7 * 24 * 3600 * 1000;
 /// A clock that is more than this behind the last write counts as wrong.
 const SKEW_MS: u64 = 60_000;
-/// A time that the operator gives may be rounded down to the second.
-const ROUNDING_MS: u64 = 1000;
 
 /// How far the revision of a new store is raised. Unless that is by 0, the store is compacted there, and its
 /// leases cannot be renewed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bump {
     /// To the revision that a recovery would choose when the cluster elects its first leader. That also
-    /// exceeds another history, if one is given. Needs format version 10.
+    /// exceeds another history, if one is given.
     AtStart(Option<Past>),
     /// By this many revisions.
     By(u64),
-    /// To the revision that a recovery at this time would choose, in Unix milliseconds. It exceeds the revisions
-    /// of every earlier recovery, and of every earlier bump to a time.
-    ToTime(u64),
 }
 
 impl Default for Bump {
@@ -56,11 +49,6 @@ impl Default for Bump {
     fn default() -> Self {
         Bump::By(0)
     }
-}
-
-impl Bump {
-    /// The times that [`Bump::ToTime`] can tell apart, from 2025 to 2053.
-    pub const TIMES_MS: std::ops::Range<u64> = EPOCH_MS..END_MS;
 }
 
 /// What the survivors or a backup know of their cluster.
@@ -92,31 +80,11 @@ impl Past {
         self.highest.saturating_add_unsigned(self.target(now_ms).bump)
     }
 
-    /// As [`Past::next_revision`], for a time that the operator has given.
-    ///
-    /// # Errors
-    /// [`Error::Malformed`] for a time before the last write, if the first line is then too low. The bump would leave
-    /// that line, and a later one that follows it would be lower.
-    pub fn revision_for(self, mut time_ms: u64) -> Result<i64> {
-        let line = Past { highest: 0, recovery: None, ..self }.next_revision(time_ms);
-        if time_ms <= self.last_write_ms && self.highest.saturating_add(BUMP_MIN) > line {
-            if self.last_write_ms - time_ms >= ROUNDING_MS {
-                return Err(Error::Malformed(format!(
-                    "--bump-to-time is {} s before the last write of the source; pass the current time, or --bump-revision if that \
-                     write's clock was wrong",
-                    (self.last_write_ms - time_ms) / 1000
-                )));
-            }
-            time_ms = self.last_write_ms + 1;
-        }
-        Ok(self.next_revision(time_ms))
-    }
-
     /// The bump of a recovery at `now_ms`.
     #[must_use]
     pub fn target(self, now_ms: u64) -> Target {
         let Past { highest, last_write_ms, recovery } = self;
-        let is_in_range = |ms: &u64| Bump::TIMES_MS.contains(ms);
+        let is_in_range = |ms: &u64| (EPOCH_MS..END_MS).contains(ms);
         let time_ms = [now_ms, last_write_ms].into_iter().find(is_in_range).unwrap_or(EPOCH_MS);
         let written_ms = Some(last_write_ms).filter(is_in_range).map_or(time_ms, |ms| ms.min(time_ms));
         let height = |(revision, since_ms): (i64, u64), ms: u64| {
@@ -193,25 +161,6 @@ mod tests {
                 let recovery = is_recovery.then_some((first, now_ms));
                 last = Past { highest: first + 495_000, last_write_ms: now_ms + 5000, recovery };
             }
-        }
-    }
-
-    #[test]
-    fn a_time_before_the_last_write_never_leads_above_a_later_bump() {
-        let new = Past { highest: 5, last_write_ms: NOW_MS, recovery: None };
-        let line = revision(Past { last_write_ms: 0, ..new }, NOW_MS - 100);
-        let recovered = Past { highest: line + 7, recovery: Some((line, NOW_MS - 100)), ..new };
-        for (past, early_ms, is_accepted) in [
-            (recovered, 0, true),
-            (recovered, 999, true),
-            (recovered, 1000, false),
-            (recovered, WEEK_MS, false),
-            (new, WEEK_MS, true),
-        ] {
-            let amount = |time_ms| past.revision_for(time_ms).ok().map(|it| it - past.highest);
-            let (early, later) = (amount(NOW_MS - early_ms), amount(NOW_MS + 10));
-            assert_eq!(early.is_some(), is_accepted, "{early_ms} ms before revision {}", past.highest);
-            assert!(early != Some(0) && early < later, "{early_ms} ms: {early:?}, then {later:?}");
         }
     }
 

@@ -276,8 +276,8 @@ pub enum Error {
     FilesMissing,
     /// The cluster is at a version below the oldest that this member runs at.
     #[error(
-        "cluster version is below 9, which this member needs; stop all members and start them on this release, or upgrade the others to \
-         0.1.6 without a lower --max-cluster-version"
+        "cluster version is below 10, which this member needs; stop all members and start them on this release, or run 0.2.0 without \
+         --max-cluster-version on all the others"
     )]
     VersionTooLow,
 }

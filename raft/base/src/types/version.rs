@@ -36,12 +36,12 @@ const LABEL_BYTES_MAX: usize = 64;
 pub struct FormatVersion(u32);
 
 impl FormatVersion {
-    /// The formats of release 0.1.6.
+    /// The formats of releases 0.1.5 and 0.1.6.
     pub const V9: FormatVersion = FormatVersion(9);
-    /// Adds the note by which the first leader of a restored cluster raises its revision.
+    /// The formats of release 0.2.0. Adds the note by which the first leader of a restored cluster raises its revision.
     pub const V10: FormatVersion = FormatVersion(10);
     /// The lowest version that this binary can run a cluster at.
-    pub const OLDEST: FormatVersion = FormatVersion::V9;
+    pub const OLDEST: FormatVersion = FormatVersion::V10;
     /// The highest version that this binary supports.
     pub const NEWEST: FormatVersion = FormatVersion::V10;
 
@@ -95,6 +95,9 @@ impl fmt::Display for FormatVersion {
 /// The binary that a member runs, and the highest cluster version that it allows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Build {
+    /// Known only of this member's own build.
+    #[serde(skip)]
+    min_version: FormatVersion,
     newest_version: FormatVersion,
     max_version: FormatVersion,
     release: String,
@@ -106,15 +109,27 @@ impl Build {
     /// characters are kept.
     #[must_use]
     pub fn new(release: &str, commit: &str) -> Build {
-        let newest = FormatVersion::NEWEST;
-        Build { newest_version: newest, max_version: newest, release: label(release), commit: label(commit) }
+        Build {
+            min_version: FormatVersion::OLDEST,
+            newest_version: FormatVersion::NEWEST,
+            max_version: FormatVersion::NEWEST,
+            release: label(release),
+            commit: label(commit),
+        }
+    }
+
+    /// Lets the member run at `version`, as the previous release does. For tests: a raise needs two versions, and
+    /// a release that adds no format has only one.
+    #[must_use]
+    pub fn with_min_version(self, version: FormatVersion) -> Build {
+        Build { min_version: version.min(FormatVersion::OLDEST), ..self }
     }
 
     /// Holds the cluster version at `version` or below. The member then acts like a binary that supports no
     /// higher one.
     #[must_use]
     pub fn with_max_version(self, version: FormatVersion) -> Build {
-        Build { max_version: version.clamp(FormatVersion::OLDEST, FormatVersion::NEWEST), ..self }
+        Build { max_version: version.clamp(self.min_version, FormatVersion::NEWEST), ..self }
     }
 
     /// Truncates and filters the release and commit labels received from a peer, by the same rules as
@@ -139,6 +154,12 @@ impl Build {
     #[must_use]
     pub fn newest_version(&self) -> FormatVersion {
         self.newest_version
+    }
+
+    /// The lowest cluster version that this member runs at: [`FormatVersion::OLDEST`], except in tests.
+    #[must_use]
+    pub fn min_version(&self) -> FormatVersion {
+        self.min_version
     }
 
     /// The highest cluster version that the member allows: [`Build::newest_version`], unless

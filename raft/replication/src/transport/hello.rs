@@ -429,9 +429,9 @@ mod tests {
     }
 
     #[test]
-    fn a_release_before_0_1_6_is_rejected_with_the_way_to_upgrade() {
+    fn a_release_before_0_2_0_is_rejected_with_the_way_to_upgrade() {
         let (here, way) =
-            (us(7, 1, 10), "upgrade all members to 0.1.6 first, or stop all members and start them on");
+            (us(7, 1, 10), "upgrade all members to 0.2.0 first, or stop all members and start them on");
         // Release 1068678 announces nothing, and reads only the front of the response.
         let told: Welcome = postcard::from_bytes(&here.judge(&golden::bytes_of("HELLO")).1).unwrap();
         assert!(matches!(&told, Err(Refused::For(text)) if text.contains(way)), "{told:?}");
@@ -439,14 +439,14 @@ mod tests {
         assert!(dialled.unwrap_err().to_string().contains(way));
 
         for (release, max, want) in [
-            ("0.1.4", 8_u32, Some(way)),
-            ("0.1.5", 9, Some(way)),
-            ("0.1.6", 8, Some("supports cluster versions up to 8, but this release requires 9")),
-            ("0.1.6", 9, None),
-            ("0.1.10", 9, None),
+            ("0.1.6", 9_u32, Some(way)),
+            ("0.1.10", 10, Some(way)),
+            ("0.2.0", 9, Some("supports cluster versions up to 9, but this release requires 10")),
+            ("0.2.0", 10, None),
+            ("0.10.0", 10, None),
         ] {
             // A later release may announce more.
-            let announcement = (2_u32, (9_u32, max, release, "commit"), "more");
+            let announcement = (2_u32, (10_u32, max, release, "commit"), "more");
             let hello = postcard::to_extend(&announcement, golden::bytes_of("HELLO")).unwrap();
             let welcome = postcard::to_extend(&announcement, golden::bytes_of("HELLO.response")).unwrap();
             let accepted = here.judge(&hello).0.err().map(|it| it.to_string());

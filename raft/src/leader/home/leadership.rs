@@ -16,7 +16,7 @@ use crate::leader::terms::{Evaluator, fence_batch};
 use crate::replica::LeaseClock;
 use crate::state::Note;
 use crate::types::sets::FIRST_SET;
-use crate::types::{Counters, Error, FormatVersion, Internal, Result};
+use crate::types::{Counters, Error, Internal, Result};
 
 impl Evaluator for HomeEvaluator {
     fn group_and_inbox(&mut self) -> (&mut Group, &mut Inbox) {
@@ -32,8 +32,8 @@ impl Evaluator for HomeEvaluator {
         self.batcher.fence(term, self.io.applied.order());
         let header = self.header(0, self.lease_time_ms());
         // Everything after the fence may use the formats of this version.
-        let raise = (self.io.applied.cluster_version() < FormatVersion::OLDEST)
-            .then_some(Note::ClusterVersion(FormatVersion::OLDEST));
+        let oldest = self.io.config.dialer.build().min_version();
+        let raise = (self.io.applied.cluster_version() < oldest).then_some(Note::ClusterVersion(oldest));
         let mut fence = self.group.propose(term, fence_batch(&header, raise)).await?;
         tokio::select! {
             biased;

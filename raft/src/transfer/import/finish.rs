@@ -64,7 +64,7 @@ impl Import {
     /// Completes the store: all data is durable, and a member can start on the directory. Returns its revision.
     ///
     /// # Errors
-    /// [`Error::Malformed`] if the revision would exceed 2^62, or as [`Past::revision_for`]; [`Error::Storage`].
+    /// [`Error::Malformed`] if the revision would exceed 2^62; [`Error::Storage`].
     pub fn finish(mut self, options: FinishOptions) -> Result<i64> {
         let Inherited { past, policies, lineage, peer_urls } = std::mem::take(&mut self.inherited);
         self.end_changes()?;
@@ -79,9 +79,14 @@ impl Import {
         }
         self.stored.home.dictionaries.retire_in(&self.engine);
         self.store_policies(policies, options);
-        self.require_version(FormatVersion::OLDEST);
+        self.stored.home.cluster_version = self.stored.home.cluster_version.max(FormatVersion::OLDEST);
+        self.identity.require_format(FormatVersion::OLDEST);
         // The checksum covers leases, users, roles and policies. It omits the records of the store's origin.
         self.checksum.update(&self.stored.encode());
+        if self.identity.bump_above.is_empty() {
+            // The state does not show a pending bump, and a member that awaits one must reject a member that does not.
+            self.checksum.update(b"final revision");
+        }
         let home = &mut self.stored.home;
         (home.imported, home.predecessors) = (true, lineage);
         home.source = Source { cluster_id: options.source_cluster_id, peer_urls };
@@ -111,12 +116,6 @@ impl Import {
         self.identity.store(&*self.disk)
     }
 
-    /// Raises the store's cluster version, and the format of its directory, to at least `version`.
-    fn require_version(&mut self, version: FormatVersion) {
-        self.stored.home.cluster_version = self.stored.home.cluster_version.max(version);
-        self.identity.require_format(version);
-    }
-
     /// Raises the revision above `past`, or leaves that to the first leader.
     fn bump(&mut self, bump: Bump, past: Past) -> Result<()> {
         if bump == Bump::By(0) {
@@ -127,11 +126,8 @@ impl Import {
         let past = Past { highest: bumped(past.highest.max(home.revision), 0)?, ..past };
         home.compacted = match bump {
             Bump::By(amount) => bumped(home.revision, amount)?,
-            Bump::ToTime(time_ms) => past.revision_for(time_ms)?,
             Bump::AtStart(other) => {
                 self.identity.bump_above = [past].into_iter().chain(other).collect();
-                // The version enters the checksum, so a member that was restored without a bump is rejected.
-                self.require_version(FormatVersion::V10);
                 return Ok(());
             }
         };

@@ -25,6 +25,13 @@ pub(crate) fn slot(id: u64) -> usize {
     usize::try_from((id - 1) & u64::from(u32::MAX)).expect("small")
 }
 
+/// `identity`, as a release writes it whose oldest format version is `format`.
+pub(crate) fn with_format(identity: &Identity, format: u32) -> Identity {
+    let mut fields = serde_json::to_value(identity).expect("plain data");
+    fields["format"] = format.into();
+    serde_json::from_value(fields).expect("an identity")
+}
+
 /// Members 1 to N, each with its disk.
 pub(crate) struct Cluster {
     pub(crate) network: Network,
@@ -39,6 +46,8 @@ pub(crate) struct Cluster {
     /// The highest cluster version that each member allows, applied at its next start. Unlisted members allow
     /// the newest.
     pub(crate) max_versions: BTreeMap<u64, FormatVersion>,
+    /// The lowest cluster version at which the members run, unless their maximum is lower.
+    pub(crate) min_version: FormatVersion,
     /// Election timeouts by member, applied at its next start. Unlisted members have the default.
     pub(crate) election_ms: BTreeMap<u64, u64>,
     /// Bytes of log retained for absent members. Applies from a member's next start.
@@ -104,6 +113,7 @@ impl Cluster {
             origins: (1..=members).map(origin).collect(),
             quotas: BTreeMap::new(),
             max_versions: BTreeMap::new(),
+            min_version: FormatVersion::OLDEST,
             election_ms: BTreeMap::new(),
             kept_log_bytes: 1 << 30,
             compare_ms: 0,
@@ -180,6 +190,7 @@ impl Cluster {
     pub(crate) fn identity(&self, id: u64) -> Identity {
         let at = slot(id);
         let identity = Identity::new(self.origins[at].clone(), self.stores[at]);
+        let identity = with_format(&identity, self.build(id).min_version().number());
         match self.replication_factor.filter(|_| identity.origin.founds) {
             Some(factor) => identity.with_replication_factor(factor).expect("it fits the members"),
             None => identity,
@@ -187,8 +198,12 @@ impl Cluster {
     }
 
     pub(crate) fn dialer(&self, id: u64) -> Dialer {
+        self.network.dialer(id).announcing(self.build(id))
+    }
+
+    fn build(&self, id: u64) -> Build {
         let max = self.max_versions.get(&id).copied().unwrap_or(FormatVersion::NEWEST);
-        self.network.dialer(id).announcing(Build::default().with_max_version(max))
+        Build::default().with_min_version(self.min_version.min(max)).with_max_version(max)
     }
 
     /// Adds a member without starting it. Returns its id.

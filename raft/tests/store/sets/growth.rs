@@ -101,7 +101,7 @@ async fn a_bad_set_is_refused_before_anything_changes() {
 async fn a_held_member_cannot_join_a_set_of_a_raised_cluster() {
     let mut cluster = Cluster::start(3).await;
     add_set(&mut cluster).await;
-    cluster.max_versions.insert(4, FormatVersion::OLDEST);
+    cluster.max_versions.insert(4, FormatVersion::V9);
     let error = cluster.try_copy_to(4).await.unwrap_err();
     assert!(error.to_string().contains("supports cluster versions up to 9"), "{error}");
 }

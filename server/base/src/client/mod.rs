@@ -307,15 +307,6 @@ impl Client {
     }
 }
 
-/// A request of the service `Policies`, which declares that this client can decode this release's policies.
-pub fn policy_request<T>(message: T) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(message);
-    request
-        .metadata_mut()
-        .insert(crate::protocol::POLICY_VERSION_KEY, raft::FormatVersion::NEWEST.number().into());
-    request
-}
-
 /// The `key` and `range_end` of a request for all keys that begin with `prefix`.
 #[must_use]
 pub fn interval(prefix: &[u8]) -> (Bytes, Bytes) {

@@ -502,9 +502,12 @@ fn max_cluster_version(value: u32, given: &[Given]) -> Result<FormatVersion, Con
     let rule = || match value < oldest.number() {
         true => format!(
             "--max-cluster-version={value} cannot be held: this release runs at cluster version {oldest} or later, and its first start \
-             ends a rollback to a lower one. To keep that rollback, stay on 0.1.6; to give it up, set the flag to {oldest} or remove it"
+             ends a rollback to a lower one. To keep that rollback, stay on the previous release; to give it up, first restart every \
+             member on that release without the flag"
         ),
-        false => format!("--max-cluster-version must be 0, or from {oldest} to {newest}"),
+        false => format!(
+            "--max-cluster-version must be at most {newest}, the newest version of this release, or 0"
+        ),
     };
     version.ok_or_else(|| broken_rule(given, "max-cluster-version", rule()))
 }

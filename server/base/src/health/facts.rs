@@ -50,7 +50,6 @@ pub struct Member {
     /// The highest cluster version that it allows, and the highest that it supports.
     pub cluster_versions: Option<(u32, u32)>,
     pub contact: Contact,
-    /// A member of 0.1.6 responds to its peers without one.
     pub report: Option<Report>,
 }
 

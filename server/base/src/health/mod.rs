@@ -2,7 +2,7 @@
 //!
 //! READING ORDER
 //! 1. `metrics` reads Prometheus' text format. A member's metrics are most of its facts, so the rules also
-//!    cover a member of 0.1.6, and one that cannot log a client in.
+//!    cover a member that cannot log a client in.
 //! 2. `facts` has what is known about a cluster, and merges the views of several members.
 //! 3. `thresholds` has every limit, and `rules` turns facts into findings.
 //! 4. `stop` decides whether a member can be stopped.

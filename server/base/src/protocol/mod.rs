@@ -24,10 +24,5 @@ pub mod version;
 
 pub use keelson_proto as pb;
 
-/// The gRPC metadata key with which `Sets.SetMemberAdd` adds a standby. It is no field, because the members and
-/// tools of 0.1.6 know only this key: such a member would ignore a field, and add an ordinary learner.
+/// The gRPC metadata key with which `Sets.SetMemberAdd` adds a standby. The members and tools of 0.2.0 know no field for that.
 pub const STANDBY_KEY: &str = "keelson-standby";
-
-/// The request metadata with the newest cluster version whose admission policies the client can decode. Without it,
-/// a member of 0.1.6 leaves rules out of its response.
-pub(crate) const POLICY_VERSION_KEY: &str = "keelson-policy-version";

@@ -1,17 +1,11 @@
 //! Builds this member's view of the cluster's health, for `keelson doctor` and the status page.
 
-use std::time::Duration;
-
 use raft::activity::{Query, ROWS_MAX};
-use raft::request::Range;
-use raft::{FormatVersion, HealthDetail, MemberHealth, Store};
+use raft::{HealthDetail, MemberHealth, Store};
 
 use super::erased::{Outcome, UnaryCall};
-use crate::health::{Cluster, Contact, Member, Readiness, Report};
+use crate::health::{Cluster, Contact, Member, Report};
 use crate::protocol::pb::keelsonpb as pb;
-
-/// How long this member may take to apply what the cluster has committed.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn diagnose(
     call: &UnaryCall,
@@ -31,8 +25,7 @@ pub(super) async fn diagnose(
 pub(crate) async fn view(store: &Store, detail: HealthDetail, with_peers: bool) -> raft::Result<Cluster> {
     let query = Query { limit: ROWS_MAX, ..Query::default() };
     let activity = async { if with_peers { store.activity(&query).await.map(Some) } else { Ok(None) } };
-    let (responses, activity, is_behind) =
-        tokio::join!(store.member_health(detail, with_peers), activity, is_behind_old_members(store));
+    let (responses, activity) = tokio::join!(store.member_health(detail, with_peers), activity);
     let (mut responses, activity) = (responses?, activity?);
     let (versions, sets) = (store.member_versions(), store.sets_without_figures().answer.sets);
     let member = |listed: raft::request::Member| {
@@ -70,25 +63,7 @@ pub(crate) async fn view(store: &Store, detail: HealthDetail, with_peers: bool) 
         ..Cluster::default()
     };
     view.measure_lags();
-    let own = view.members.iter_mut().find(|member| member.id == store.member_id() && is_behind);
-    if let Some(report) =
-        own.and_then(|own| own.report.as_mut()).filter(|it| it.readiness == Readiness::Ready)
-    {
-        let reason = format!("a linearizable read takes over {} s", CATCH_UP_TIMEOUT.as_secs());
-        report.readiness = Readiness::Unready(reason);
-    }
     Ok(view)
-}
-
-/// Members of 0.1.6 give no report against which a lag could be measured. So while there may be some, a voter
-/// shows by a linearizable read that it has caught up, as for `/readyz`.
-async fn is_behind_old_members(store: &Store) -> bool {
-    if store.allows(FormatVersion::NEWEST) || store.is_learner() {
-        return false;
-    }
-    let (key, range_end) = store.own_interval();
-    let read = store.range(Range { key, range_end, limit: 1, keys_only: true, ..Range::default() });
-    tokio::time::timeout(CATCH_UP_TIMEOUT, read).await.is_err()
 }
 
 fn report(MemberHealth { report, unreachable, clock_offset_ms }: MemberHealth) -> Option<Report> {

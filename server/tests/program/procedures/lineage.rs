@@ -98,11 +98,9 @@ async fn the_default_bump_exceeds_recoveries_and_restores_that_no_backup_shows()
         hosts.start(0, 1, "");
         let mut seen = hosts.put(0, "key", "value").await;
         run(&hosts, BACKUP).unwrap();
-        let ahead = jiff::Timestamp::now() + std::time::Duration::from_secs(540);
-        let ahead = format!("restore --bump-to-time={ahead}");
-        for step in
-            ["recover", "recover", &ahead, "restore", "recover", "salvage", &ahead, "recover", "restore"]
-        {
+        for step in [
+            "recover", "recover", "restore", "restore", "recover", "salvage", "restore", "recover", "restore",
+        ] {
             hosts.stop(0);
             if step == "recover" {
                 recover(&hosts, 0).unwrap();
@@ -110,7 +108,7 @@ async fn the_default_bump_exceeds_recoveries_and_restores_that_no_backup_shows()
                 let old = format!("old-{seen}");
                 std::fs::rename(hosts.dir(0), hosts.root().join(&old)).unwrap();
                 let from = if step == "salvage" { &old } else { "backups" };
-                assert_eq!(hosts.create(&Vec::from_iter(step.split(' ').chain(["--from", from]))), Some(0));
+                assert_eq!(hosts.create(&[step, "--from", from]), Some(0));
             }
             hosts.start(0, 1, "");
             let first = hosts.put(0, "key", step).await;
@@ -134,34 +132,19 @@ async fn the_default_bump_exceeds_recoveries_and_restores_that_no_backup_shows()
 }
 
 #[tokio::test]
-async fn held_members_that_are_bumped_to_one_time_form_a_cluster() {
-    let mut hosts = Hosts::new(&format!("{SHARED_FLAGS} --max-cluster-version=9")).found(1);
+async fn a_member_that_awaits_its_bump_is_in_another_cluster_than_one_without_a_bump() {
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
     hosts.put(0, "key", "value").await;
     run(&hosts, BACKUP).unwrap();
     hosts.stop(0);
-    std::fs::remove_dir_all(hosts.dir(0)).unwrap();
-    let restore = |n, words: &str| {
-        let words = format!("restore --from backups {words} {}", hosts.flags(n, 2, ""));
-        run_at(&hosts, n, &Vec::from_iter(words.split_whitespace()).join(" "))
+    let cluster_id = |(dir, flag): (&str, &str)| {
+        run(&hosts, &format!("restore --from backups --data-dir {dir}{flag}")).unwrap();
+        let disk = DirDisk::open(&hosts.root().join(dir)).unwrap();
+        raft::Identity::load(&disk).unwrap().unwrap().origin.cluster_id
     };
-    for (words, want) in [
-        ("--bump-to-time=2020-01-01T00:00:00Z", "between 2025 and"),
-        ("--bump-to-time=2053-01-01T00:00:00Z", "A later restore would get a lower revision"),
-        ("", "give all of them --bump-to-time"),
-        ("--bump-to-time=5", "expected now, or the current time"),
-        ("--bump-to-time=now --bump-revision=5", "cannot be used with"),
-        ("--bump-to-time=now --mark-compacted=false", "always compacts"),
-    ] {
-        assert_has(&restore(0, words).unwrap_err(), &[want]);
-    }
-    let error = restore(0, "--bump-to-time=now").unwrap_err();
-    let flag = error.split_once("all of them ").unwrap().1.trim();
-    let (report, warnings) = restore(0, flag).unwrap();
-    assert_eq!(warnings, "");
-    restore(1, report.rsplit_once("cluster with ").unwrap().1).unwrap();
-    assert_has(&restore(1, "--bump-to-time=2025-06-01T00:00:00Z").unwrap_err(), &["this host's clock shows"]);
-    hosts.start_together(&[0, 1], 2, "");
-    assert_eq!(hosts.put(1, "key", "new").await, number_after(&report, "up to revision ") + 1);
+    let [first, second, exact] =
+        [("first", ""), ("second", ""), ("exact", " --bump-revision=0")].map(cluster_id);
+    assert!(first == second && first != exact, "{first:x}, {second:x} and {exact:x}");
 }
 
 #[tokio::test]

@@ -79,7 +79,7 @@ async fn neither_a_watch_nor_an_old_member_crosses_the_loss() {
 
 #[tokio::test]
 async fn the_configuration_stays_and_backups_go_on() {
-    let (mut hosts, flags) = (Hosts::new(SHARED_FLAGS), format!("{GROUPS} --max-cluster-version=9"));
+    let (mut hosts, flags) = (Hosts::new(SHARED_FLAGS), format!("{GROUPS} --max-cluster-version=10"));
     hosts.start(0, 1, &flags);
     let old = hosts.put(0, "key", "old").await;
     grant(&hosts.connect(0).await, 7, 600).await;

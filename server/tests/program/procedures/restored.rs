@@ -126,9 +126,6 @@ async fn a_cluster_that_is_founded_without_a_member_has_every_feature() {
         let newest = format!("Cluster version: {}\n", raft::FormatVersion::NEWEST);
         assert!(run(&hosts, "versions").unwrap().starts_with(&newest));
         set_policy(&hosts, "policy", QUOTA);
-        hosts.spawn(2, 3, "--max-cluster-version=9");
-        hosts.logs(2, "remove its --max-cluster-version");
-        hosts.kill(2);
         hosts.start(2, 3, "");
         hosts.put(2, "key", "value").await;
     }

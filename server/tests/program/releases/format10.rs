@@ -1,14 +1,13 @@
-//! The fixtures of format version 10, in `simtest/compat/formats/10`: a restored member before and after its first start,
-//! and a location that was followed.
-
-use std::path::Path;
+//! The fixtures that the releases with format version 10 or later add: a restored member before and after its first
+//! start, and a location that was followed.
 
 use super::Fixture;
 
+const RELEASE: &str = "c561b789";
+
 #[tokio::test]
 async fn a_restored_member_opens_before_and_after_its_bump() {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../simtest/compat/formats/10/restored.tar.gz");
-    let fixture = Fixture::unpack_file(&archive);
+    let fixture = Fixture::unpack(RELEASE, "restored");
     fixture.serves_and_continues(&[]).await;
 
     let directory = |name| fixture.dir.path().join(name);
@@ -26,8 +25,7 @@ async fn a_restored_member_opens_before_and_after_its_bump() {
 #[test]
 fn a_followed_location_has_every_revision() {
     let dir = tempfile::tempdir().unwrap();
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../simtest/compat/formats/10/followed.tar.gz");
-    compat::archive::unpack(&archive, &dir);
+    compat::archive::unpack(compat::release_file(RELEASE, "followed.tar.gz"), &dir);
     let fixture = Fixture { dir, record: Vec::new() };
     fixture.check("check backup --identity identity.txt", Ok("all intact"));
     // Only increments have revisions 2 and 3, and those after 4.

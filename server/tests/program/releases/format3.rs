@@ -11,12 +11,11 @@ use super::surface::wait_for_metrics;
 use super::{Fixture, Member};
 use crate::common::program::succeeds;
 
-const RELEASES: [&str; 8] =
-    ["26b16b3", "26ac069", "5bcff03", "76b3ec2", "d0553f03", "30f283f4", "d1a992d1", "09fabe97"];
+const RELEASES: &[&str] = compat::RELEASES.split_at(2).1;
 
 #[tokio::test]
 async fn a_member_opens_with_all_its_data() {
-    for release in RELEASES {
+    for &release in RELEASES {
         let fixture = unpack(release, "one-member", &[0]);
         let [member] = fixture.start();
         compare_state(&fixture, &member).await;
@@ -27,7 +26,7 @@ async fn a_member_opens_with_all_its_data() {
 
 #[tokio::test]
 async fn three_groups_open_with_all_their_data() {
-    for release in RELEASES {
+    for &release in RELEASES {
         let fixture = unpack(release, "three-groups", &[0, 1, 2]);
         serves_and_continues::<3>(release, &fixture, "cluster-metric").await;
         let members: [_; 3] = fixture.start_with("--metrics=extensive --peer-auto-tls");
@@ -38,7 +37,7 @@ async fn three_groups_open_with_all_their_data() {
 
 #[tokio::test]
 async fn two_sets_open_with_all_their_data_after_a_move() {
-    for release in RELEASES {
+    for &release in RELEASES {
         // The last range was founded in group 1, of set 0.
         let fixture = unpack(release, "two-sets", &[1, 2, 2]);
         let sets = &state(&fixture)["sets"];
@@ -54,7 +53,7 @@ async fn two_sets_open_with_all_their_data_after_a_move() {
 
 #[tokio::test]
 async fn backups_are_restored_with_all_their_data() {
-    for release in RELEASES {
+    for &release in RELEASES {
         for name in ["one-member-backup", "three-groups-backup", "two-sets-backup"] {
             let fixture = Fixture::unpack(release, name);
             fixture.restore();

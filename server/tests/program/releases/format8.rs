@@ -7,11 +7,11 @@ use super::{Fixture, Member};
 use crate::common::scrape::Scrape;
 use crate::common::until;
 
-const RELEASES: [&str; 3] = ["30f283f4", "d1a992d1", "09fabe97"];
+const RELEASES: &[&str] = compat::RELEASES.split_at(7).1;
 
 #[tokio::test]
 async fn a_standby_keeps_its_role_and_follows_the_log() {
-    for release in RELEASES {
+    for &release in RELEASES {
         let fixture = Fixture::unpack(release, "standby");
         let [voter, standby] = fixture.start();
         compare_state(&fixture, &voter).await;
@@ -35,6 +35,7 @@ async fn a_recovered_member_serves_is_backed_up_and_goes_back() {
         ("30f283f4", "revisions 10000000"),
         ("d1a992d1", "revisions 63401420916"),
         ("09fabe97", "revisions 63709762868"),
+        ("c561b789", "revisions 63905919555"),
     ] {
         let fixture = Fixture::unpack(release, "recovered");
         let run = |words: &str, want: &str| {

@@ -136,6 +136,11 @@ async fn a_member_of_c6e6d92_is_converted_with_all_its_data() {
     }
 }
 
+#[tokio::test]
+async fn a_member_of_the_last_release_opens_with_all_its_data() {
+    Fixture::unpack(surface::last_release(), "one-member").serves_and_continues(&[]).await;
+}
+
 #[test]
 fn check_and_inspect_describe_a_directory_of_c6e6d92() {
     let fixture = Fixture::unpack("c6e6d92", "one-member");

@@ -13,7 +13,7 @@ use crate::common::program::{keelson, outcome, port};
 use crate::common::scrape::Scrape;
 use crate::common::{Connection, RawCodec, local, page, page_with, soon};
 
-fn last_release() -> &'static str {
+pub(super) fn last_release() -> &'static str {
     compat::RELEASES.last().unwrap()
 }
 

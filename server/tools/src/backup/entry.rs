@@ -17,7 +17,7 @@ const FORMAT_OF_SETS: u32 = 2;
 /// The format of an encrypted or offline backup, with or without sets. It is numbered after format version 4,
 /// which introduces it.
 const FORMAT_4: u32 = 4;
-/// The format of a follower's sign of life, and of the increments beside it. Releases up to 0.1.6 refuse it.
+/// The format of a follower's sign of life, and of the increments beside it.
 const FORMAT_OF_FOLLOWER: u32 = 10;
 
 /// Which data an offline backup includes if the replica sets end at different revisions.

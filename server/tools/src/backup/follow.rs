@@ -31,11 +31,6 @@
 //!   at which the location ends. Anything else needs a new backup first, which is admitted or rejected as any
 //!   other. A backup that does not continue the location's log starts a new *chain*, and takes no increment of
 //!   another.
-//! * **Release 0.1.6** knows no increments. Before the first one, the follower stores its sign of life as the
-//!   entry `follower.backup`, in a format that 0.1.6 rejects, and under a name that sorts after every backup's.
-//!   To 0.1.6, that is an unreadable entry that may have the newest data, and may list any file. So it restores
-//!   only a revision or a time that a backup itself has, and removes no file. Its `--keep` still drops the entries
-//!   of old backups, as this release's would.
 
 mod copier;
 mod metrics;

@@ -20,8 +20,7 @@ pub(super) const RECEIPT: &str = ".verified";
 /// Prefix of an encrypted backup's entry. It sorts after any timestamp, which keeps release 26b16b3 from
 /// pruning the entry as unreadable.
 pub(super) const ENCRYPTED: &str = "encrypted-";
-/// The entry that is a follower's sign of life. It sorts after the entry of any backup, which keeps releases up
-/// to 0.1.6 from restoring without the increments, and from pruning.
+/// A follower's sign of life.
 pub(super) const FOLLOWER: &str = "follower.backup";
 /// Prefix of an increment.
 pub(super) const INCREMENT: &str = "log-";

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{ArgAction, Parser};
 
 use super::Failure;
-use super::bump::ClusterBumpFlags;
+use super::bump::BumpFlags;
 use super::flags::parse_own;
 use super::progress::{Progress, Unit};
 use crate::import::{ImportError, ImportOptions, Imported};
@@ -42,14 +42,14 @@ struct Flags {
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     skip_hash_check: Option<bool>,
     #[command(flatten)]
-    bump: ClusterBumpFlags,
+    bump: BumpFlags,
 }
 
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let (Flags { from, skip_hash_check, bump }, others) = parse_own(words)?;
     let (config, settings) = super::target::member(super::target::load(&others)?)?;
     // A stopped member's directory has all that its clients saw.
-    let bump = if from.is_dir() && !bump.is_given() { raft::Bump::By(0) } else { bump.bump(&settings)? };
+    let bump = if from.is_dir() && !bump.is_given() { raft::Bump::By(0) } else { bump.bump()? };
     if from.is_dir() && crate::backup::holds_backups(&from) {
         let reason = "it holds Keelson backups: use `keelson restore --from`".to_owned();
         return Err(Failure::failed(&ImportError::Source { file: from.display().to_string(), reason }));

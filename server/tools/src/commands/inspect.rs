@@ -261,7 +261,7 @@ mod tests {
         let text = for_people(&inventory, &[], &who);
         assert!(
             text.starts_with(
-                "member ab of cluster 1, format version 9\nMANIFEST-00000003: tables hold revision 41"
+                "member ab of cluster 1, format version 10\nMANIFEST-00000003: tables hold revision 41"
             ),
             "{text}"
         );

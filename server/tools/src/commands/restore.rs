@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Parser;
 
 use super::Failure;
-use super::bump::ClusterBumpFlags;
+use super::bump::BumpFlags;
 use super::flags::{StoreFlags, parse_own};
 use super::identity::IdentityFlags;
 use super::moment::Moment;
@@ -46,7 +46,7 @@ history or --from backups. Keys that exist are reverted only with --at. Keys tha
     bin_name = "keelson restore",
     override_usage = "keelson restore --from DIR [--at REVISION|TIME] --data-dir NEW_DIR [server flags]\n       \
                       keelson restore [--from DIR] [--at REVISION|TIME | --before-delete] --namespace NAME|--prefix KEY|--exact-key KEY --endpoints URLS",
-    mut_group("selection", |group| group.conflicts_with_all(["bump_revision", "mark_compacted", "bump_to_time"])),
+    mut_group("selection", |group| group.conflicts_with_all(["bump_revision", "mark_compacted"])),
     after_help = HOW
 )]
 struct Flags {
@@ -59,7 +59,7 @@ struct Flags {
     #[arg(long, value_name = "REVISION|TIME", value_parser = super::moment::parse)]
     at: Option<Moment>,
     #[command(flatten)]
-    bump: ClusterBumpFlags,
+    bump: BumpFlags,
     #[command(flatten)]
     keys: SelectionFlags,
     #[command(flatten)]
@@ -90,7 +90,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         );
     }
     let (_, settings) = super::target::member(super::target::load(&others)?)?;
-    let bump = flags.bump.bump(&settings)?;
+    let bump = flags.bump.bump()?;
     let mut progress = Progress::new();
     let mut told = |changes: u64| progress.tell("writing changes", changes, Unit::Count(0));
     let catalogue = open(&flags, from)?;

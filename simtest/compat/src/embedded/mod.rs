@@ -10,9 +10,7 @@ use crate::release_file;
 
 #[test]
 fn a_store_with_keyspaces_opens_and_continues() {
-    ["5bcff03", "76b3ec2", "d0553f03", "30f283f4", "d1a992d1", "09fabe97"]
-        .into_iter()
-        .for_each(opens_and_continues);
+    crate::RELEASES[4..].iter().copied().for_each(opens_and_continues);
 }
 
 fn opens_and_continues(release: &str) {

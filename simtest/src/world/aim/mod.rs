@@ -15,11 +15,9 @@ mod plan;
 use std::ops::Range;
 use std::time::Duration;
 
-use raft::{Build, FormatVersion};
-
+use super::World;
 use super::computer::FOREVER_MS;
 use super::disk::{Cut, Ordered};
-use super::{RESTART_MS, World};
 pub(super) use events::Event;
 use events::Observer;
 pub(super) use plan::{Aim, Aimed, Pair, Strike};
@@ -110,23 +108,14 @@ impl Aims {
 }
 
 impl World {
-    /// Schedules the aims among a plan's faults. No member may have started.
+    /// Schedules the aims among a plan's faults.
     pub(super) fn schedule_aims(&mut self, aims: &[Aimed]) {
-        if let Some(version) = aims.iter().find_map(|aimed| FormatVersion::supported(aimed.upgrades_from?)) {
-            self.members[0].set_build(Build::default().with_max_version(version));
-        }
         self.aims = Aims::new(self.plan.set_size(), aims.to_vec(), Some(self.plan.calm_ms));
     }
 
     /// Advances the aims by one tick.
     pub(super) fn follow_aims(&mut self) {
         while let Some(aimed) = self.aims.scheduled.pop_if(|aimed| aimed.at_ms <= self.now_ms) {
-            if aimed.upgrades_from.is_some() {
-                self.trace.event("world", format_args!("member 0 is upgraded"));
-                self.coverage.count("upgrades");
-                self.members[0].set_build(Build::default());
-                self.members[0].stop(RESTART_MS);
-            }
             self.aims.arm(aimed.pair, self.plan.calm_ms);
         }
         if self.aims.is_idle() {

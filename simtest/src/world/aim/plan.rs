@@ -2,7 +2,6 @@
 
 use std::ops::RangeInclusive;
 
-use raft::FormatVersion;
 use serde::{Deserialize, Serialize};
 
 use super::Event;
@@ -70,15 +69,14 @@ pub(in crate::world) struct Aimed {
     /// When the first aim begins to wait for its event.
     pub(super) at_ms: u64,
     pub(super) pair: Pair,
-    /// The first member holds the cluster at this version until `at_ms`, and then restarts without that limit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) upgrades_from: Option<u32>,
 }
 
 impl Aimed {
     /// Draws the aims of `plan`. A plan without faults has none.
     pub(in crate::world) fn draw(plan: &Plan) -> Vec<Aimed> {
-        let Some(first_fault) = plan.faults.first() else { return Vec::new() };
+        if plan.faults.is_empty() {
+            return Vec::new();
+        }
         let (mut dice, mut events) = (Dice::new(plan.seed).apart(26), Event::all_of(plan));
         events.retain(|event| *event != Event::Membership || plan.changes_members());
         // A plan that starts with a scenario has cleared the time before its other faults.
@@ -91,26 +89,18 @@ impl Aimed {
                 Event::Membership => changes.map_or(0, |timed| timed.at_ms),
                 _ => dice.between(from_ms, plan.calm_ms * 3 / 4),
             };
-            Aimed { at_ms, pair: Pair::draw(plan, event, &mut dice), upgrades_from: None }
+            Aimed { at_ms, pair: Pair::draw(plan, event, &mut dice) }
         }));
         if !is_staged && dice.one_in(4) {
-            // A new cluster raises its version at once, and an upgraded one under load.
-            let upgrades_from = dice.pick(&[None, Some(FormatVersion::NEWEST.number() - 1)]);
-            let at_ms = upgrades_from.map_or(0, |_| dice.between(first_fault.at_ms / 2, plan.calm_ms / 2));
-            aims.push(Aimed { at_ms, pair: Pair::draw(plan, Event::VersionRise, &mut dice), upgrades_from });
+            // A new cluster raises its version at once.
+            aims.push(Aimed { at_ms: 0, pair: Pair::draw(plan, Event::VersionRise, &mut dice) });
         }
         aims
     }
 
     /// The rule that this aim breaks, if any.
     pub(in crate::world) fn problem(&self, plan: &Plan) -> Option<&'static str> {
-        if self.at_ms >= plan.calm_ms {
-            Some("`at_ms` must precede `calm_ms`")
-        } else if self.upgrades_from.is_some_and(|version| FormatVersion::supported(version).is_none()) {
-            Some("`upgrades_from` must be a cluster version")
-        } else {
-            self.pair.problem()
-        }
+        if self.at_ms >= plan.calm_ms { Some("`at_ms` must precede `calm_ms`") } else { self.pair.problem() }
     }
 }
 

@@ -23,8 +23,8 @@ use crate::types::{Error, Result};
 /// The choices of a recovery.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RecoverOptions {
-    /// Added to the highest revision in the survivors' logs; 0 keeps the history. `None` is a
-    /// [bump to](crate::Bump::ToTime) `now_ms`.
+    /// Added to the highest revision in the survivors' logs; 0 keeps the history. `None` derives the
+    /// new revision from `now_ms`.
     pub bump: Option<u64>,
     /// The wall clock, in Unix milliseconds.
     pub now_ms: u64,

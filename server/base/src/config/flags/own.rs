@@ -54,7 +54,7 @@ pub(crate) struct OwnFlags {
     /// data if all other listed members are empty. Writes that it does not have are lost.
     #[arg(long, default_value = "")]
     pub(crate) auto_join_recover: String,
-    /// Highest cluster version to allow, so that an upgrade can be rolled back; at least 9. With 0, the version is raised once all members
+    /// Highest cluster version to allow, so that an upgrade can be rolled back; at least 10. With 0, the version is raised once all members
     /// support a higher one.
     #[arg(long, default_value = "0")]
     pub(crate) max_cluster_version: Whole32,

@@ -109,14 +109,12 @@ pub(super) fn configuration(cluster: &Cluster) -> Vec<Finding> {
     findings
 }
 
-/// Only the member that served a backup knows of it, and one of 0.1.6 forgets it when it restarts.
+/// Only the member that served a backup knows of it.
 pub(super) fn backups(cluster: &Cluster) -> Vec<Finding> {
     let limit = BACKUP_AGE.as_secs_f64();
     let has_run_long = |report: &Report| cluster.uptime_seconds(report) > limit;
-    let remembers =
-        |member: &Member| member.report.as_ref().is_some_and(|it| it.details.is_some() || has_run_long(it));
     let finding = match cluster.last_backup() {
-        _ if !cluster.members.iter().all(remembers) => return Vec::new(),
+        _ if cluster.members.iter().any(|member| member.report.is_none()) => return Vec::new(),
         // The cluster may be new.
         None if !cluster.reports().any(|(_, report)| has_run_long(report)) => return Vec::new(),
         Some((_, age)) if age <= limit => return Vec::new(),

@@ -104,8 +104,6 @@ pub(super) struct Copier<'a> {
     cursor: Option<Cursor>,
     /// Where the log ended when it was last copied in full.
     current: Option<Increment>,
-    /// Whether the location had a sign of life before. Until it has one, release 0.1.6 can use it.
-    was_followed: bool,
     /// When this copier last stored an object; `None` until it has stored the sign of life.
     signed: Option<Instant>,
     reported: Option<Instant>,
@@ -128,7 +126,6 @@ impl<'a> Copier<'a> {
             writer: catalogue.log_writer(),
             cursor: catalogue.newest().ok().cloned().and_then(Cursor::at_end_of),
             current: catalogue.sign_of_life().and_then(|sign| sign.followed.as_deref().copied()),
-            was_followed: catalogue.sign_of_life().is_some(),
             signed: None,
             reported: None,
             checked: None,
@@ -208,8 +205,7 @@ impl<'a> Copier<'a> {
         if failures <= endpoints {
             return FAILOVER_PAUSE;
         }
-        if (self.was_followed || self.signed.is_some()) && (failures == endpoints + 1 || is_due(self.signed))
-        {
+        if failures == endpoints + 1 || is_due(self.signed) {
             // It says that the follower is alive, but not current. If it fails too, the last one grows old.
             _ = self.sign(clock::wall_time_ms());
         }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raft::sets::SetId;
 use raft::{LogEnd, LogPage, LogPosition};
 use tokio::sync::watch;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::super::sets;
 use super::INTERVAL;
@@ -72,7 +72,7 @@ impl Reader {
         };
         first.endpoint().clone_into(&mut self.asked);
         let request = pb::LogEndRequest { reader: self.id, stored: *self.stored.borrow() };
-        let response = within(self.timeout, first.backup_log().log_end(request)).await.map_err(explained)?;
+        let response = within(self.timeout, first.backup_log().log_end(request)).await?;
         let pb::LogEndResponse { header, end, time_ms } = response.into_inner();
         let end = serde_json::from_str(&end).map_err(|error| invalid(&error.to_string()))?;
         let ResponseHeader { cluster_id, .. } = header.unwrap_or_default();
@@ -134,8 +134,7 @@ impl Reader {
     ) -> Result<Option<LogPage>> {
         client.endpoint().clone_into(&mut self.asked);
         let request = pb::LogPageRequest { after: after.index, mark: after.mark, upto, omits_home };
-        let response =
-            within(self.timeout, client.backup_log().log_page(request)).await.map_err(explained)?;
+        let response = within(self.timeout, client.backup_log().log_page(request)).await?;
         let pb::LogPageResponse { entries, last, mark, has_changes, .. } = response.into_inner();
         match last {
             0 => Ok(None),
@@ -164,16 +163,6 @@ async fn retain(options: ClientOptions, reader: u64, mut stored: watch::Receiver
             Ok(renewed) => client = Some(renewed),
             Err(error) => tokio::time::sleep(if error.is_transient() { INTERVAL } else { HOLD_PAUSE }).await,
         }
-    }
-}
-
-fn explained(error: ClientError) -> ClientError {
-    match error {
-        ClientError::Refused(status) if status.code() == Code::Unimplemented => Status::unimplemented(
-            "the member does not serve its log, as releases up to 0.1.6 do not; until one does, only the periodic backups are taken",
-        )
-        .into(),
-        error => error,
     }
 }
 

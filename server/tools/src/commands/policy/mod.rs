@@ -18,7 +18,7 @@ use super::document::{from_json, read, text, to_json};
 use super::flags::{StoreFlags, parse};
 use super::table::table;
 use super::{Failure, block_on, bytes, output};
-use crate::client::{Client, interval, policy_request};
+use crate::client::{Client, interval};
 use crate::protocol::pb::keelsonpb::{PolicyGetRequest, PolicySetRequest, QuotaUsage};
 use review::Usage;
 
@@ -106,7 +106,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 fn set(flags: &Flags, policy: &Policy, dry_run: bool) -> Result<String, Failure> {
     let response = block_on(async {
         let client = Client::connect(&flags.store.store()).await?;
-        let request = policy_request(PolicySetRequest { policy: to_json(policy), dry_run });
+        let request = PolicySetRequest { policy: to_json(policy), dry_run };
         received(client.policies().policy_set(request).await)
     })??;
     let changes = text::changes(&from_json(&response.previous_policy)?, policy);
@@ -183,7 +183,7 @@ fn classify(flags: &Flags, request: &Classify) -> Result<String, Failure> {
 }
 
 fn get(flags: &Flags) -> Result<(Policy, Vec<QuotaUsage>), Failure> {
-    let get = async |client: &Client| client.policies().policy_get(policy_request(PolicyGetRequest {})).await;
+    let get = async |client: &Client| client.policies().policy_get(PolicyGetRequest {}).await;
     let response = received(block_on(super::endpoints::read(&flags.store.store(), get))??.1)?;
     Ok((from_json(&response.policy)?, response.usage))
 }

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use super::bump::ClusterBumpFlags;
+use super::bump::BumpFlags;
 use super::flags::parse_own;
 use super::progress::{Progress, Unit};
 use super::{Failure, output};
@@ -50,14 +50,14 @@ struct Flags {
     #[arg(long)]
     allow_no_auth: bool,
     #[command(flatten)]
-    bump: ClusterBumpFlags,
+    bump: BumpFlags,
 }
 
 /// Runs the subcommand, and prints its report.
 pub(super) fn run(words: &[OsString]) -> Result<ExitCode, Failure> {
     let (Flags { from, diverged, json, allow_no_auth, bump }, others) = parse_own(words)?;
     let (_, settings) = super::target::member(super::target::load(&others)?)?;
-    let options = SalvageOptions { diverged, bump: bump.bump(&settings)?, allows_no_auth: allow_no_auth };
+    let options = SalvageOptions { diverged, bump: bump.bump()?, allows_no_auth: allow_no_auth };
     let mut progress = Progress::new();
     let mut written = |keys| progress.tell("writing keys", keys, Unit::Count(0));
     let salvaged = crate::salvage::run(&from, &settings, options, &mut written);
