@@ -1,5 +1,5 @@
 replicas: 3
-image: {repository: registry.example.com/keelson-operator, tag: "0.2.0"}
+image: {repository: registry.example.com/keelson-operator, tag: "0.3.0"}
 imagePullSecrets: [{name: registry}]
 maxUnavailable: 5
 force: {enabled: true}

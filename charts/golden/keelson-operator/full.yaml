@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -56,9 +56,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 spec:
   maxUnavailable: 1
   selector:
@@ -76,9 +76,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
   annotations:
     iam.gke.io/gcp-service-account: drain@shop.iam.gserviceaccount.com
 ---
@@ -91,9 +91,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 data:
   config.yaml: |
     maxUnavailable: 5
@@ -119,9 +119,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 rules:
 - apiGroups: [""]
   resources: [nodes]
@@ -164,9 +164,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
@@ -181,9 +181,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 rules:
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
@@ -202,9 +202,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
@@ -219,9 +219,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 spec:
   clusterIP: None
   selector:
@@ -239,9 +239,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 spec:
   replicas: 3
   selector:
@@ -253,9 +253,9 @@ spec:
       labels:
         app.kubernetes.io/name: keelson-operator
         app.kubernetes.io/instance: keelson-operator
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: keelson-operator-0.2.0
+        helm.sh/chart: keelson-operator-0.3.0
       annotations:
         # A change of its configuration starts it anew.
         checksum/config: 16eb3d58e7197bcf6ea69af441728909e2b808677450b7d768b3f016784ed35e
@@ -284,7 +284,7 @@ spec:
                   app.kubernetes.io/instance: keelson-operator
       containers:
       - name: keelson-operator
-        image: "registry.example.com/keelson-operator:0.2.0"
+        image: "registry.example.com/keelson-operator:0.3.0"
         imagePullPolicy: IfNotPresent
         args:
         - run
@@ -335,9 +335,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 spec:
   nodes:
     matchLabels: {"kubernetes.azure.com/scalesetpriority":"spot"}
@@ -356,9 +356,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 spec:
   nodes:
     matchLabels: {"eks.amazonaws.com/capacityType":"SPOT"}
@@ -377,9 +377,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 spec:
   nodes:
     matchLabels: {"cloud.google.com/gke-preemptible":"true"}
@@ -401,9 +401,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 spec:
   nodes:
     matchLabels: {"cloud.google.com/gke-spot":"true"}
@@ -422,9 +422,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 spec:
   nodes:
     matchLabels: {"karpenter.sh/capacity-type":"spot"}
@@ -445,9 +445,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 spec:
   selector:
     matchLabels:
@@ -465,9 +465,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 spec:
   groups:
   - name: keelson-operator
@@ -531,9 +531,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 spec:
   selector:
     matchLabels:

@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 spec:
   maxUnavailable: 1
   selector:
@@ -28,9 +28,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 ---
 # Source: keelson-operator/templates/config.yaml
 apiVersion: v1
@@ -41,9 +41,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 data:
   config.yaml: |
     maxUnavailable: 10%
@@ -60,9 +60,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 rules:
 - apiGroups: [""]
   resources: [nodes]
@@ -103,9 +103,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
@@ -120,9 +120,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 rules:
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
@@ -141,9 +141,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
@@ -158,9 +158,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.2.0
+    helm.sh/chart: keelson-operator-0.3.0
 spec:
   replicas: 2
   selector:
@@ -172,9 +172,9 @@ spec:
       labels:
         app.kubernetes.io/name: keelson-operator
         app.kubernetes.io/instance: keelson-operator
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: keelson-operator-0.2.0
+        helm.sh/chart: keelson-operator-0.3.0
       annotations:
         # A change of its configuration starts it anew.
         checksum/config: 0cc10647f6c08215932e334cc2b84b041396b42bf28caaa3190ca93e01810a51
@@ -199,7 +199,7 @@ spec:
                   app.kubernetes.io/instance: keelson-operator
       containers:
       - name: keelson-operator
-        image: "keelson-operator:0.2.0"
+        image: "keelson-operator:0.3.0"
         imagePullPolicy: IfNotPresent
         args:
         - run

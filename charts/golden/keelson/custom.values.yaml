@@ -8,7 +8,7 @@ env: [{name: KEELSON_BLOCK_CACHE_BYTES, value: 256MiB}]
 envFrom: [{configMapRef: {name: keelson-settings}}]
 extraVolumes: [{name: jwt, secret: {secretName: keelson-jwt}}]
 extraVolumeMounts: [{name: jwt, mountPath: /etc/keelson/jwt, readOnly: true}]
-initContainers: [{name: version, image: "keelson:0.2.0", args: [--version]}]
+initContainers: [{name: version, image: "keelson:0.3.0", args: [--version]}]
 service: {type: LoadBalancer, annotations: {example.com/internal: "true"}}
 affinity:
   nodeAffinity:

@@ -9,9 +9,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
     team: storage
 spec:
   maxUnavailable: 1
@@ -31,9 +31,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
     team: storage
   annotations:
     example.com/internal: "true"
@@ -55,9 +55,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
     team: storage
 spec:
   clusterIP: None
@@ -80,9 +80,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
     team: storage
 spec:
   replicas: 1
@@ -98,8 +98,8 @@ spec:
         app.kubernetes.io/instance: keelson
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: keelson-backup
-        app.kubernetes.io/version: 0.2.0
-        helm.sh/chart: keelson-0.2.0
+        app.kubernetes.io/version: 0.3.0
+        helm.sh/chart: keelson-0.3.0
         role: backup
         team: storage
       annotations:
@@ -113,7 +113,7 @@ spec:
       serviceAccountName: "keelson-backup"
       containers:
       - name: backup
-        image: "keelson:0.2.0@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
+        image: "keelson:0.3.0@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
         imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false
@@ -174,9 +174,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
     team: storage
 spec:
   replicas: 5
@@ -194,8 +194,8 @@ spec:
         app.kubernetes.io/instance: keelson
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: keelson
-        app.kubernetes.io/version: 0.2.0
-        helm.sh/chart: keelson-0.2.0
+        app.kubernetes.io/version: 0.3.0
+        helm.sh/chart: keelson-0.3.0
         role: store
         team: storage
     spec:
@@ -225,11 +225,11 @@ spec:
       initContainers:
       - args:
         - --version
-        image: keelson:0.2.0
+        image: keelson:0.3.0
         name: version
       containers:
       - name: keelson
-        image: "keelson:0.2.0@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
+        image: "keelson:0.3.0@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
         imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false

@@ -1,7 +1,7 @@
 replicas: 3
 spread: OnePerNode
 admissionPolicy: true
-image: {repository: registry.example.com/keelson, tag: "0.2.0"}
+image: {repository: registry.example.com/keelson, tag: "0.3.0"}
 imagePullSecrets: [{name: registry}]
 tls: {clientSecretName: keelson-client, peerSecretName: keelson-peer}
 storage: {size: 50Gi, className: fast}

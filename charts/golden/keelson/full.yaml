@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -46,9 +46,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   maxUnavailable: 1
   selector:
@@ -66,9 +66,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
     grafana_dashboard: "1"
 data:
   keelson.json: |
@@ -158,9 +158,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
   annotations:
     helm.sh/resource-policy: keep
     # Argo CD would prune the claim once backups are turned off or go to S3, in spite of Helm's annotation.
@@ -181,9 +181,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   clusterIP: None
   selector:
@@ -202,9 +202,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   type: ClusterIP
   selector:
@@ -223,9 +223,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -246,9 +246,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   replicas: 1
   # The volume can be attached to one node only.
@@ -263,8 +263,8 @@ spec:
         app.kubernetes.io/instance: keelson
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: keelson-backup
-        app.kubernetes.io/version: 0.2.0
-        helm.sh/chart: keelson-0.2.0
+        app.kubernetes.io/version: 0.3.0
+        helm.sh/chart: keelson-0.3.0
     spec:
       automountServiceAccountToken: false
       # A Service named keelson would set KEELSON_* variables, which the server reads as flags.
@@ -286,7 +286,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
       - name: backup
-        image: "registry.example.com/keelson:0.2.0"
+        image: "registry.example.com/keelson:0.3.0"
         imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false
@@ -335,9 +335,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   replicas: 3
   serviceName: keelson-peers
@@ -354,8 +354,8 @@ spec:
         app.kubernetes.io/instance: keelson
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: keelson
-        app.kubernetes.io/version: 0.2.0
-        helm.sh/chart: keelson-0.2.0
+        app.kubernetes.io/version: 0.3.0
+        helm.sh/chart: keelson-0.3.0
       annotations:
         example.com/team: storage
     spec:
@@ -396,7 +396,7 @@ spec:
             app.kubernetes.io/instance: keelson
       containers:
       - name: keelson
-        image: "registry.example.com/keelson:0.2.0"
+        image: "registry.example.com/keelson:0.3.0"
         imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false
@@ -469,9 +469,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   selector:
     matchLabels:
@@ -489,9 +489,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   selector:
     matchLabels:
@@ -509,9 +509,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   groups:
   # A cluster is the targets of one job in one namespace. keelson_set_id tells its members from etcd's, whatever the job's name.
@@ -701,9 +701,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   selector:
     matchLabels:
@@ -721,9 +721,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   selector:
     matchLabels:
@@ -744,9 +744,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   matchConstraints:
     namespaceSelector:
@@ -785,9 +785,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   policyName: keelson.ops
   validationActions: [Deny]

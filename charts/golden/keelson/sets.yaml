@@ -9,9 +9,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   maxUnavailable: 1
   selector:
@@ -31,9 +31,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   maxUnavailable: 1
   selector:
@@ -52,9 +52,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
   annotations:
     helm.sh/resource-policy: keep
     # Argo CD would prune the claim once backups are turned off or go to S3, in spite of Helm's annotation.
@@ -75,9 +75,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   type: ClusterIP
   selector:
@@ -96,9 +96,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -120,9 +120,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   replicas: 3
   serviceName: keelson-peers
@@ -139,8 +139,8 @@ spec:
         app.kubernetes.io/instance: keelson
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: keelson
-        app.kubernetes.io/version: 0.2.0
-        helm.sh/chart: keelson-0.2.0
+        app.kubernetes.io/version: 0.3.0
+        helm.sh/chart: keelson-0.3.0
     spec:
       automountServiceAccountToken: false
       # A Service named keelson would set KEELSON_* variables, which the server reads as flags.
@@ -194,7 +194,7 @@ spec:
           - {key: keelson-replica-set, operator: DoesNotExist}
       containers:
       - name: keelson
-        image: "keelson:0.2.0"
+        image: "keelson:0.3.0"
         imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false
@@ -250,9 +250,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
   annotations:
     # No other set has this one's keys, and Argo CD does not check that it was drained.
     argocd.argoproj.io/sync-options: Prune=false
@@ -273,8 +273,8 @@ spec:
         app.kubernetes.io/instance: keelson
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: keelson
-        app.kubernetes.io/version: 0.2.0
-        helm.sh/chart: keelson-0.2.0
+        app.kubernetes.io/version: 0.3.0
+        helm.sh/chart: keelson-0.3.0
         keelson-replica-set: "1"
     spec:
       automountServiceAccountToken: false
@@ -324,7 +324,7 @@ spec:
             keelson-replica-set: "1"
       containers:
       - name: keelson
-        image: "keelson:0.2.0"
+        image: "keelson:0.3.0"
         imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false
@@ -380,9 +380,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   schedule: "*/4 * * * *"
   concurrencyPolicy: Forbid
@@ -396,8 +396,8 @@ spec:
             app.kubernetes.io/instance: keelson
             app.kubernetes.io/managed-by: Helm
             app.kubernetes.io/name: keelson-backup
-            app.kubernetes.io/version: 0.2.0
-            helm.sh/chart: keelson-0.2.0
+            app.kubernetes.io/version: 0.3.0
+            helm.sh/chart: keelson-0.3.0
         spec:
           restartPolicy: Never
           automountServiceAccountToken: false
@@ -412,7 +412,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
           - name: backup
-            image: "keelson:0.2.0"
+            image: "keelson:0.3.0"
             imagePullPolicy: IfNotPresent
             securityContext:
               allowPrivilegeEscalation: false
@@ -445,9 +445,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   matchConstraints:
     namespaceSelector:
@@ -487,9 +487,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   matchConstraints:
     namespaceSelector:
@@ -528,9 +528,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   policyName: keelson.ops
   validationActions: [Deny]
@@ -543,9 +543,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   policyName: keelson-set1.ops
   validationActions: [Deny]

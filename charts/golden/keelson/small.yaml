@@ -9,9 +9,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   maxUnavailable: 1
   selector:
@@ -30,9 +30,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   type: ClusterIP
   selector:
@@ -51,9 +51,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -75,9 +75,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.2.0
+    helm.sh/chart: keelson-0.3.0
 spec:
   replicas: 3
   serviceName: keelson-peers
@@ -94,8 +94,8 @@ spec:
         app.kubernetes.io/instance: keelson
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: keelson
-        app.kubernetes.io/version: 0.2.0
-        helm.sh/chart: keelson-0.2.0
+        app.kubernetes.io/version: 0.3.0
+        helm.sh/chart: keelson-0.3.0
     spec:
       automountServiceAccountToken: false
       # A Service named keelson would set KEELSON_* variables, which the server reads as flags.
@@ -125,7 +125,7 @@ spec:
             app.kubernetes.io/instance: keelson
       containers:
       - name: keelson
-        image: "keelson:0.2.0"
+        image: "keelson:0.3.0"
         imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false

@@ -3,7 +3,7 @@ spec:
   containers:
   - name: etcd
     # Set your registry. Keep a tag of the form X.Y.Z: `kubeadm upgrade` parses it as etcd's version.
-    image: registry.example.com/keelson:0.2.0
+    image: registry.example.com/keelson:0.3.0
     securityContext:
       # The image's user is 10001, but kubeadm's keys and data directory are accessible only to root.
       runAsUser: 0
