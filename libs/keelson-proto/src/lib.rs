@@ -1,55 +1,52 @@
 #![doc = include_str!("../README.md")]
 #![allow(missing_docs, clippy::all, reason = "generated; the .proto files carry the texts")]
 
+#[cfg(feature = "client")]
+#[macro_use]
+mod client;
+
 /// The `.proto` files as an encoded `FileDescriptorSet`, without comments.
 #[cfg(feature = "full")]
-pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 
-#[cfg(feature = "full")]
 pub mod authpb {
-    include!(concat!(env!("OUT_DIR"), "/authpb.rs"));
+    include!("generated/authpb.rs");
 }
 pub mod etcdserverpb {
-    include!(concat!(env!("OUT_DIR"), "/etcdserverpb.rs"));
+    include!("generated/etcdserverpb.rs");
 }
 #[cfg(feature = "full")]
 pub mod keelsonpb {
-    include!(concat!(env!("OUT_DIR"), "/keelsonpb.rs"));
+    include!("generated/keelsonpb.rs");
 }
 pub mod mvccpb {
-    include!(concat!(env!("OUT_DIR"), "/mvccpb.rs"));
+    include!("generated/mvccpb.rs");
 }
 #[cfg(feature = "full")]
 pub mod v3electionpb {
-    include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
+    include!("generated/v3electionpb.rs");
 }
 #[cfg(feature = "full")]
 pub mod v3lockpb {
-    include!(concat!(env!("OUT_DIR"), "/v3lockpb.rs"));
+    include!("generated/v3lockpb.rs");
 }
 
 /// The gRPC clients, one module for each package.
 #[cfg(feature = "client")]
 pub mod rpc {
     pub mod etcdserverpb {
-        include!(concat!(env!("OUT_DIR"), "/clients/etcdserverpb.rs"));
+        include!("generated/etcdserverpb_clients.rs");
     }
     #[cfg(feature = "full")]
     pub mod keelsonpb {
-        include!(concat!(env!("OUT_DIR"), "/clients/keelsonpb.rs"));
+        include!("generated/keelsonpb_clients.rs");
     }
     #[cfg(feature = "full")]
     pub mod v3electionpb {
-        include!(concat!(env!("OUT_DIR"), "/clients/v3electionpb.rs"));
+        include!("generated/v3electionpb_clients.rs");
     }
     #[cfg(feature = "full")]
     pub mod v3lockpb {
-        include!(concat!(env!("OUT_DIR"), "/clients/v3lockpb.rs"));
+        include!("generated/v3lockpb_clients.rs");
     }
-}
-
-/// The server of `keelsonpb.Backups`, for mocks. Keelson itself uses no generated server.
-#[cfg(feature = "full")]
-pub mod mock {
-    include!(concat!(env!("OUT_DIR"), "/servers/keelsonpb.rs"));
 }

@@ -1,15 +1,17 @@
 //! Backups from a mock endpoint that sends invalid file lists.
 
+use std::convert::Infallible;
 use std::path::Path;
 
-use futures_util::stream::{BoxStream, StreamExt as _};
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt as _, StreamExt as _};
+use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::service::TowerToHyperService;
 use server_base::client::ClientOptions;
 use server_base::protocol::checkpoints::{IS_CONFIRMED, IS_INTACT, VERIFIES};
+use server_base::protocol::codec::CountingCodec;
 use server_base::protocol::pb::keelsonpb as pb;
-use server_base::protocol::pb::mock::backups_server::{Backups, BackupsServer};
 use server_tools::backup::{Catalogue, SaveOptions, save_cluster};
 use tokio::net::TcpListener;
 use tonic::{Request, Response, Status, Streaming};
@@ -18,31 +20,36 @@ use crate::common::{connect, soon};
 
 const DATA: &[u8] = b"overwritten";
 
-/// Lists one file, and sends [`DATA`] for it. It confirms neither the file nor a quorum.
-struct Mock(pb::CheckpointFile);
-
-#[tonic::async_trait]
-impl Backups for Mock {
-    type CheckpointStream = BoxStream<'static, Result<pb::CheckpointResponse, Status>>;
-
-    async fn checkpoint(
-        &self,
-        request: Request<Streaming<pb::CheckpointRequest>>,
-    ) -> Result<Response<Self::CheckpointStream>, Status> {
-        let list = pb::CheckpointResponse { files: vec![self.0.clone()], ..Default::default() };
-        let respond = move |request: Result<pb::CheckpointRequest, Status>| {
-            let data = match request?.file {
-                file if file.is_empty() => return Ok(list.clone()),
-                file if file.ends_with(IS_CONFIRMED) || file.ends_with(IS_INTACT) => &[0],
-                _ => DATA,
-            };
-            let crc = crc32fast::hash(data);
-            Ok(pb::CheckpointResponse { data: data.into(), ends: true, crc, ..Default::default() })
-        };
-        let mut response = Response::new(request.into_inner().map(respond).boxed());
-        response.metadata_mut().insert(VERIFIES, 1.into());
-        Ok(response)
+/// Serves `Backups.Checkpoint` alone.
+async fn serve(
+    file: pb::CheckpointFile,
+    request: http::Request<Incoming>,
+) -> http::Response<tonic::body::Body> {
+    if request.uri().path() != "/keelsonpb.Backups/Checkpoint" {
+        return Status::unimplemented("").into_http();
     }
+    let service = tower::service_fn(move |request| std::future::ready(Ok(checkpoint(file.clone(), request))));
+    tonic::server::Grpc::new(CountingCodec::default()).streaming(service, request).await
+}
+
+/// Lists one file, and sends [`DATA`] for it. It confirms neither the file nor a quorum.
+fn checkpoint(
+    file: pb::CheckpointFile,
+    request: Request<Streaming<pb::CheckpointRequest>>,
+) -> Response<BoxStream<'static, Result<pb::CheckpointResponse, Status>>> {
+    let list = pb::CheckpointResponse { files: vec![file], ..Default::default() };
+    let respond = move |request: Result<pb::CheckpointRequest, Status>| {
+        let data = match request?.file {
+            file if file.is_empty() => return Ok(list.clone()),
+            file if file.ends_with(IS_CONFIRMED) || file.ends_with(IS_INTACT) => &[0],
+            _ => DATA,
+        };
+        let crc = crc32fast::hash(data);
+        Ok(pb::CheckpointResponse { data: data.into(), ends: true, crc, ..Default::default() })
+    };
+    let mut response = Response::new(request.into_inner().map(respond).boxed());
+    response.metadata_mut().insert(VERIFIES, 1.into());
+    response
 }
 
 /// A listed file with the length of [`DATA`].
@@ -56,7 +63,8 @@ async fn rejected(directory: &Path, file: pb::CheckpointFile) -> String {
     let address = listener.local_addr().expect("an address");
     tokio::spawn(async move {
         let (socket, _) = listener.accept().await.expect("a client");
-        let service = TowerToHyperService::new(BackupsServer::new(Mock(file)));
+        let service =
+            hyper::service::service_fn(move |request| serve(file.clone(), request).map(Ok::<_, Infallible>));
         http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(socket), service).await
     });
     let client = connect(address).await;

@@ -27,7 +27,7 @@ fn proto_files_agree_with_etcd() {
 }
 
 fn facts(descriptors: &[u8]) -> Vec<String> {
-    let set = FileDescriptorSet::decode(descriptors).expect("build.rs wrote a descriptor set");
+    let set = FileDescriptorSet::decode(descriptors).expect("a descriptor set");
     let mut facts = Vec::new();
     for file in set.file.iter().filter(|file| file.package() != "keelsonpb") {
         for listed in &file.enum_type {
