@@ -62,6 +62,8 @@ for name in "${NAMES[@]}"; do packages+=(--bin "$name") BUILT+=("${PACKAGE[$name
 # A profile names functions by a hash of their crates' features, so cargo must select the same packages as in profile.sh.
 [ -z "$PROFILE" ] || BUILT=(server operator)
 for package in "${BUILT[@]}"; do packages+=(-p "$package"); done
+# The server's only feature is its CPU profiler.
+packages+=(--all-features)
 GUIDED=''
 if [ -n "$PROFILE" ]; then
   need "install xz-utils" xz
@@ -154,7 +156,7 @@ try_image() {
 
 # materials NAME: glibc and every crate that builds the binary, with version and license, as CycloneDX.
 materials() {
-  cargo tree --locked --offline --target "$TARGET" -e normal,build --prefix none --no-dedupe -p "${PACKAGE[$1]}" --format '{p}|{l}' |
+  cargo tree --locked --offline --target "$TARGET" -e normal,build --prefix none --no-dedupe --all-features -p "${PACKAGE[$1]}" --format '{p}|{l}' |
     sed 's/ (\*)$//; s/ (proc-macro)//; s/ (\/[^)]*)//' | sort -u |
     jq -Rnc --arg name "$1" --arg version "$VERSION" --arg created "$CREATED" \
       --arg glibc "$(sed -n 's/^Built-Using: glibc (= \(.*\))$/\1/p' "$WORK/$1/LICENSES.txt")" '{

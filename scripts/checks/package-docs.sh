@@ -29,7 +29,7 @@ cites object_store NOTICE.txt 'Apache Software Foundation'
 cites zstd-sys zstd/LICENSE 'Redistribution and use in source and binary forms'
 cites libmimalloc-sys mimalloc/LICENSE 'Permission is hereby granted'
 cites ring LICENSE-BoringSSL 'Apache License'
-cargo tree --manifest-path "$ROOT/Cargo.toml" --locked --offline --target "$target" -e normal,no-proc-macro --prefix none -p server |
+cargo tree --manifest-path "$ROOT/Cargo.toml" --locked --offline --target "$target" -e normal,no-proc-macro --prefix none --all-features -p server |
   awk '$3 !~ /^\(\// {print $1, substr($2, 2)}' | sort -u >"$DIR/linked"
 awk '/^[^ ]/ {crate = $1 " " $2} /^  .*: text [0-9]+$/ {print crate}' "$doc/copyright" | sort -u | comm -13 - "$DIR/linked" |
   while read -r crate; do finding "copyright has no text for $crate"; done

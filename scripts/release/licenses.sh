@@ -46,7 +46,7 @@ heading() { printf '\n\n======== %s ========\n\n' "$*"; }
 
 # list_crates PACKAGE...: "NAME VERSION|LICENSE|REPOSITORY" of those linked into the binary, without the workspace's own.
 list_crates() {
-  local package packages=()
+  local package packages=(--all-features)
   for package; do packages+=(-p "$package"); done
   cargo tree --locked --offline --target "$target" -e normal,no-proc-macro --prefix depth --no-dedupe --format ' {p}|{l}|{r}' "${packages[@]}" \
     >"$work/tree" || reject "cargo cannot list the crates: run 'cargo fetch --locked', $OR_COPY"
@@ -59,7 +59,7 @@ source_of() {
   if [ -d "${found[0]}" ]; then echo "${found[0]}"; return; fi
   # A vendored crate. This is not the first choice, since it needs the sources of the whole workspace's dependencies.
   need "install it" jq
-  [ -s "$work/metadata" ] || cargo metadata --locked --offline --format-version 1 --filter-platform "$target" >"$work/metadata"
+  [ -s "$work/metadata" ] || cargo metadata --locked --offline --all-features --format-version 1 --filter-platform "$target" >"$work/metadata"
   jq -er --arg name "$1" --arg version "$2" '.packages[] | select(.name == $name and .version == $version) | .manifest_path | rtrimstr("/Cargo.toml")' \
     "$work/metadata" || reject "the source of $1 $2 was not found: run 'cargo fetch --locked'"
 }
@@ -178,7 +178,7 @@ You may modify the binary, and reverse engineer it to debug your modifications. 
 and run this in the source of Keelson $(workspace_version):
 
     RUSTFLAGS="-Ctarget-feature=+crt-static -Lnative=PREFIX/lib -Clink-arg=-BPREFIX/lib" \\
-      cargo build --profile dist --locked --target $target -p ${PACKAGE[$name]}
+      cargo build --profile dist --locked --target $target --all-features -p ${PACKAGE[$name]}
 
 Without RUSTFLAGS, the binary loads the system's glibc. If you redistribute the static binary, pass on this file, and provide those
 sources as section 6 of the LGPL requires.

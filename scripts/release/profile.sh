@@ -21,7 +21,7 @@ DIR=$(mktemp -d -t keelson-profile.XXXXXX) SERVER=
 trap '[ -z "$SERVER" ] || kill "$SERVER" 2>/dev/null || true; rm -rf "$DIR"' EXIT
 # The same packages as in release.sh, or the dependencies would get other features, and their functions other names.
 RUSTFLAGS="-Ctarget-feature=+crt-static -Cprofile-generate=/tmp/pgo-raw" \
-  cargo build --profile dist --locked --target "$TARGET" --target-dir target/pgo -p server -p operator --bin keelson
+  cargo build --profile dist --locked --target "$TARGET" --target-dir target/pgo -p server -p operator --all-features --bin keelson
 # In place of the folder that the build names.
 export LLVM_PROFILE_FILE=$DIR/%p.profraw
 url=http://127.0.0.1:$PORT instrumented=target/pgo/$TARGET/dist/keelson

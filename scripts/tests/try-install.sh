@@ -154,7 +154,7 @@ git clone --quiet "$ROOT" clone
 url=file://$WORK/clone
 
 if [[ -z ${BINARY:-} && (" $* " = *" binary "* || (" $* " = *" deb "* && -z ${PACKAGE:-})) ]]; then
-  step cargo install --locked --git "$url" --root "$WORK/installed" server
+  step cargo install --locked --features pprof --git "$url" --root "$WORK/installed" server
   BINARY=$WORK/installed/bin/keelson
   echo "installed $(($(stat -c %s "$BINARY") / 1000000)) MB"
   [[ $(readelf -S "$BINARY") != *.debug_info* ]] || { echo "the installed binary has debug info" >&2; exit 1; }

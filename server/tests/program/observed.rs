@@ -1,13 +1,10 @@
-//! Distributed tracing and CPU profiles.
+//! Distributed tracing, and the profile endpoint of a binary without the profiler.
 //!
 //! With TRACED=HOST:PORT the test checks that server's traces, such as those of an etcd with
 //! `--enable-distributed-tracing`. The server must export them to 127.0.0.1:4317.
 
-use std::io::Read as _;
 use std::net::SocketAddr;
 
-use flate2::read::GzDecoder;
-use http_body_util::{BodyExt as _, Empty};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
@@ -18,15 +15,14 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 };
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
-use pprof::protos::{Message as _, Profile};
 use server_base::protocol::pb::etcdserverpb::{PutRequest, RangeRequest};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
 
 use crate::common::kv::range;
 use crate::common::single::Single;
-use crate::common::{Connection, exchange, soon};
+use crate::common::{Connection, soon};
 
 /// An OTLP collector that forwards spans to a channel.
 #[derive(Clone)]
@@ -133,32 +129,10 @@ async fn calls_are_traced_where_their_clients_are() {
     member.process.end("TERM");
 }
 
+#[cfg(not(feature = "pprof"))]
 #[tokio::test]
-async fn a_profile_names_functions() {
+async fn a_binary_without_the_profiler_names_the_feature() {
     let member = Single::start("--enable-pprof");
-    let server = member.address;
-    let busy = tokio::spawn(async move {
-        let mut kv = Connection::new(server).await.kv();
-        loop {
-            kv.range(range("k", "")).await.expect("read");
-        }
-    });
-
-    let stream = TcpStream::connect(server).await.expect("it listens");
-    let path = "/debug/pprof/profile?seconds=2";
-    let answer = soon(exchange(stream, "GET", path, &[("host", "localhost")], Empty::new())).await;
-    assert_eq!(answer.status(), 200);
-    let packed = soon(answer.into_body().collect()).await.expect("a body").to_bytes();
-    busy.abort();
-    let mut profile = Vec::new();
-    GzDecoder::new(&packed[..]).read_to_end(&mut profile).expect("gzip");
-    let profile = Profile::decode(&profile[..]).expect("a profile");
-    assert!(!profile.sample.is_empty());
-    let names = profile.function.iter().filter_map(|function| {
-        let name = usize::try_from(function.name).ok()?;
-        profile.string_table.get(name)
-    });
-    let names: Vec<&String> = names.collect();
-    assert!(names.iter().any(|name| name.contains("tokio")), "{names:?}");
-    member.process.end("TERM");
+    let page = crate::common::page(member.address, "GET", "/debug/pprof/profile").await;
+    assert_eq!((page.status, page.text.contains("--features pprof")), (501, true), "{}", page.text);
 }

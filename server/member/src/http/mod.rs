@@ -10,6 +10,8 @@
 //! | peer | `/version` `/members` `/raft/probing`; `/keelson/join` is in `serve/startup/auto_join` |
 
 mod access;
+#[cfg(feature = "pprof")]
+mod cpu_profile;
 mod health;
 mod profiles;
 pub(crate) mod status;
