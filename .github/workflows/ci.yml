@@ -30,7 +30,7 @@ jobs:
         key: checks-ubuntu-24.04-${{ env.RUSTUP_TOOLCHAIN }}-${{ hashFiles('Cargo.*', '*/Cargo.toml', 'scripts/checks/tools.sh') }}
     - run: .ci/run
     - name: Leave only dependencies and tools in the cache
-      run: cargo clean --workspace --target-dir ~/.cache/keelson-ci
+      run: for dir in ~/.cache/keelson-ci{,/lints}; do cargo clean --workspace --target-dir "$dir"; done
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 30

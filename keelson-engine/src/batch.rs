@@ -497,6 +497,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn decoding_gives_back_what_was_encoded(
             txns in proptest::collection::vec(proptest::collection::vec(op(), 1..6), 0..6),

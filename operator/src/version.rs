@@ -130,6 +130,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn the_order_is_total(texts in prop::array::uniform3("[v0-2a.~é-]{0,6}")) {
             let [a, b, c] = texts.each_ref().map(String::as_str);

@@ -1,14 +1,18 @@
 #!/usr/bin/env bash
-# Checks that every #[ignore] test has a runner: a script in scripts/tests that passes --ignored and names the test in full.
+# Checks that something runs every test. The two tiers run all but those in examples and benchmarks, and those that are ignored for another
+# reason than "slow". Each of the latter needs a script in scripts/tests that passes --ignored and names the test in full.
 # Tests that a macro generates are named by their module.
 set -euo pipefail
 . "$(dirname "$0")/../lib.sh"
 cd "$ROOT"
 
+misplaced=$(grep -rlE --include '*.rs' --exclude-dir target '^ *#\[(tokio::)?test[](]' . | grep -E '/examples/|/benches/benches/') || true
+[ -z "$misplaced" ] || reject "no tier runs the tests in $misplaced"
+
 # shellcheck disable=SC2016 # awk's fields
 ignored=$(find . -name target -prune -o -name '*.rs' -print0 | xargs -0 awk '
   /^ *mod [a-z0-9_]+ \{/ { module = $2 }
-  /^[^\/"]*#\[(cfg_attr\(.*, *)?ignore[] =)]/ { is_ignored = 1 }
+  /^[^\/"]*#\[(cfg_attr\(.*, *)?ignore[] =)]/ && !/#\[ignore = "slow"\]/ { is_ignored = 1 }
   is_ignored && match($0, /fn [$a-z0-9_]+\(/) {
     name = substr($0, RSTART + 3, RLENGTH - 4)
     print FILENAME, (name ~ /^\$/ ? module : name)

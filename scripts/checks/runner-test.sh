@@ -175,6 +175,11 @@ echo 'no markers' >"$page"
 expect 2 'must have the line' run --publish
 
 printf '#[test]\n#[ignore = "slow"]\nfn takes_long() {}\n' >"$work/slow.rs"
+expect 0 '' "$work/scripts/checks/ignored-tests.sh"
+mkdir "$work/examples" && cp "$work/slow.rs" "$work/examples"
+expect 2 'no tier runs the tests in ./examples/slow.rs' "$work/scripts/checks/ignored-tests.sh"
+rm -r "$work/examples"
+sed -i 's/"slow"/"takes minutes"/' "$work/slow.rs"
 expect 2 'nothing runs the ignored test takes_long' "$work/scripts/checks/ignored-tests.sh"
 echo "define slow cargo '' cargo test takes_long -- --ignored" >>"$work/scripts/tests/list.sh"
 expect 0 '' "$work/scripts/checks/ignored-tests.sh"

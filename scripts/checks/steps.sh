@@ -11,11 +11,14 @@ use_tools() {
 }
 
 check_rust() {
-  # Two benchmarks need these. rustdoc gets them too, so that it reuses the dependencies that clippy has checked.
-  local features=benches/engines,benches/instructions
-  step cargo clippy --workspace --features "$features" --all-targets --quiet -- -D warnings
+  # rustdoc gets these too, so that it reuses the dependencies that clippy has checked.
+  local features=benches/engines,benches/instructions,keelson-proto/generator,server/pprof
+  # --all-targets leaves out the integration tests of the slow tier.
+  step cargo clippy --workspace --features "$features" --all-targets --test '*' --quiet -- -D warnings
   RUSTDOCFLAGS="-D warnings" step cargo doc --workspace --features "$features" --no-deps --quiet
 }
+
+check_generated() { step cargo generate-proto --check; }
 
 # The fuzz targets are a workspace of their own, and include the server's parsers by path.
 check_fuzz() {
@@ -66,9 +69,10 @@ check_shared_build() {
   fi
 }
 
-# Short system tests with fixed seeds, on the binaries that `cargo test --workspace` has built.
+# Short system tests with fixed seeds, on the `keelson` that `cargo test --workspace` has built.
 check_system() {
   local target=${CARGO_TARGET_DIR:-target}
   use_tools etcdctl
+  step cargo build --quiet --bin keelson-life
   step scripts/tests/run --quick --no-build --no-skip --bin "$target/debug" --logs "$target/ci-system-tests" faults/kill-rounds faults/one-life
 }

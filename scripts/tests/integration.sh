@@ -29,4 +29,4 @@ except sets 'They expect the leader, IDs, peer URL or metrics of a single member
 except sets 'It imports the log of a sole voter' the_end_of_the_log_is_what_clients_did
 except groups 'Its fixture has one group' a_corrupt_copy_by_26ac069
 
-cargo test --workspace --no-fail-fast "${targets[@]/#/--test=}" -- "${skipped[@]/#/--skip=}" "${@:2}"
+cargo test-all "${targets[@]/#/--test=}" "${skipped[@]/#/--skip=}" "${@:2}"

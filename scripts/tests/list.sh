@@ -26,7 +26,7 @@ define backup/follow-s3 "$loaded etcd weed age-keygen" 'The same with two replic
 arguments --seconds 120 --rate 1000 --backup-interval 50s
 long --seconds 600
 define backup/life 'build cargo' "A backup location's life against a model, from 20 seeds" \
-  env BACKUP_SEEDS="$(seeds 20)" cargo test --workspace --test api backup_life
+  env TEST_SEEDS="$(seeds 20)" cargo test-all --test=api backup_life
 define backup/manual "$member etcd age-keygen" 'The examples of backup.md, and the recovery from a lost quorum in cluster.md'
 define backup/many "$member" '2,000 backups with and without compaction, within 1,024 descriptors'
 
@@ -157,7 +157,7 @@ define kube/undo "$kube" 'A deleted or reinstalled namespace is restored from hi
 define operator/e2e "$kube keelson-operator kwok go helm python3" 'The node operator on a real control plane'
 define operator/ec2 "$member openssl kubernetes keelson-operator moto root ip" "The node operator's EC2 provider against moto, without a network"
 define operator/faults 'build cargo' 'Migrations with API errors and crashes of the operator, from 100 seeds' \
-  env SEED="$FIRST_SEED" SEEDS=100 cargo test --workspace --test integration whatever_fails
+  env TEST_SEEDS="$(seeds 100)" cargo test-all --test=integration whatever_fails
 define operator/fleets 'build cargo' 'The node operator in seeded fleets, for two simulated weeks each'
 arguments 100 "$FIRST_SEED"
 long 200 "$FIRST_SEED"

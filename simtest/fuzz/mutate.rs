@@ -1,7 +1,5 @@
 //! Runs the body of a fuzz target on seeded mutations of valid inputs, as a plain test. The crates' tests
 //! include this file.
-//!
-//! `PROPTEST_CASES` and `PROPTEST_RNG_SEED` replace the number of cases and the fixed seed.
 
 use std::cell::Cell;
 
@@ -15,14 +13,11 @@ const BOUNDARIES: [u64; 10] =
 
 /// Checks that `check` accepts every seed and survives `cases` mutations of them. `check` returns whether the
 /// parser accepted the input, and panics if a property does not hold.
-pub(crate) fn run(cases: u32, seeds: &[Vec<u8>], check: impl Fn(&[u8]) -> bool) {
+pub(crate) fn run(cases: u64, seeds: &[Vec<u8>], check: impl Fn(&[u8]) -> bool) {
     for (number, seed) in seeds.iter().enumerate() {
         assert!(check(seed), "seed {number} is rejected");
     }
-    let mut config = Config { failure_persistence: None, ..Config::default() };
-    if std::env::var_os("PROPTEST_CASES").is_none() {
-        config.cases = cases;
-    }
+    let config = Config { failure_persistence: None, ..tiers::proptest(cases) };
     let (cases, accepted) = (config.cases, Cell::new(0));
     let offsets: Vec<_> = seeds.iter().map(|seed| offsets(seed)).collect();
     let edits = proptest::collection::vec((any::<Index>(), edit()), 1..4);

@@ -144,6 +144,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn it_is_an_ordinary_batch_and_a_sorted_set(
             keys in proptest::collection::btree_set(proptest::collection::vec(0u8..4, 0..6), 1..200),

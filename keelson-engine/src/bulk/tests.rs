@@ -26,6 +26,7 @@ fn scratch(disk: &(impl Disk + Clone), memory_bytes: usize) -> Scratch {
 }
 
 proptest! {
+    #![proptest_config(tiers::proptest(256))]
     #[test]
     fn records_come_back_in_order(
         records in proptest::collection::btree_map(any::<SortKey>(), any::<Vec<u8>>(), 0..200),

@@ -136,6 +136,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn values_decompress_in_any_order_of_dictionaries(
             reads in prop::collection::vec((0..3usize, prop_oneof![9 => 0..4usize, 1 => 20..99usize]), 0..20),

@@ -135,6 +135,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn a_key_is_in_the_set_if_a_range_has_it(
             ranges in proptest::collection::vec((0u8..30, proptest::option::of(0u8..30)), 0..12),

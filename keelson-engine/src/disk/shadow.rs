@@ -246,6 +246,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn a_shadow_reads_as_a_file_that_was_written_and_what_is_below_stays(
             len in 0..15_000usize,

@@ -153,6 +153,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn numbers_come_back(value in any::<u64>(), signed in any::<i64>()) {
             let mut bytes = Vec::new();

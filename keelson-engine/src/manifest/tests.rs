@@ -154,7 +154,7 @@ fn a_failed_write_leaves_the_state_and_the_next_edit_mends_the_file() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(tiers::proptest(128))]
     #[test]
     fn a_power_cut_loses_no_committed_edit(edits in 1u64..6, fail_at in 0u64..6, seed in any::<u64>()) {
         let (disk, mut manifest) = created(0);

@@ -92,6 +92,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn a_version_is_decoded_as_it_was(main in 0..i64::MAX, sub: u32, value in value(), newest: bool) {
             let version = Version { main, sub, origin: None, create: 1, version: 2, lease: -3, weight: 0, value };

@@ -107,6 +107,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn what_can_be_read_stays_the_same_and_weights_agree(
             deletes in proptest::collection::vec(any::<bool>(), 1..12),

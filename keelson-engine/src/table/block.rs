@@ -558,6 +558,7 @@ pub(crate) mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn entries_come_back_and_are_found(entries in any_entries()) {
             let block = Block::new(build(&entries).into()).unwrap();

@@ -75,7 +75,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(32))]
+        #![proptest_config(tiers::proptest(32))]
         #[test]
         fn only_candidates_need_a_comparison(mut keys in vec(path(), 0..300), wanted in vec(path(), 40)) {
             keys.sort();

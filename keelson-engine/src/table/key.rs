@@ -103,7 +103,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(32))]
+        #![proptest_config(tiers::proptest(32))]
         #[test]
         fn a_common_prefix_ends_at_the_first_difference(
             prefix in vec(any::<u8>(), 0..30),

@@ -155,6 +155,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn any_blocks_weigh_what_their_versions_do(
             blocks in vec(vec((1i64..20, -2i32..3), 1..30), 1..6),

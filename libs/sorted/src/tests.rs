@@ -40,6 +40,7 @@ fn forms(value: &(impl Debug + Serialize)) -> (String, String, Vec<u8>) {
 }
 
 proptest! {
+    #![proptest_config(tiers::proptest(256))]
     #[test]
     fn the_sort_is_stable(mut sorted in pairs()) {
         let mut want = sorted.clone();

@@ -178,6 +178,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         /// Whatever happens: no item is with two workers, and each addition is followed by work that began
         /// after it.
         #[test]

@@ -336,7 +336,7 @@ fn a_machine_is_not_turned_off_once_its_node_is_unlocked() {
 #[test]
 fn whatever_fails_every_drain_ends_and_leaves_no_trace() {
     let mut ends = [0; 2];
-    for seed in 0..300 {
+    for seed in tiers::seeds(0..300) {
         let mut world = World::new(seed);
         let pods = world.chance.u32(1..12);
         let needed = world.chance.u32(0..=pods);

@@ -1,4 +1,4 @@
-//! Golden scripts for drain plans, in `tests/golden/*`. `UPDATE_GOLDENFILES=1 cargo test -p operator`
+//! Golden scripts for drain plans, in `tests/golden/*`. `UPDATE_GOLDENFILES=1 cargo test --test integration golden`
 //! rewrites their output; review the diff as you would code.
 //!
 //! A step is a few commands, `---`, and their output, up to an empty line. Objects persist across steps. Each

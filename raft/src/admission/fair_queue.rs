@@ -269,6 +269,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn every_item_leaves_once_and_a_flow_keeps_its_order(steps in proptest::collection::vec((0u8..5, 0usize..2, 0u64..2, 0u64..3, 0u64..500), 0..200)) {
             let mut queue = FairQueue::default();

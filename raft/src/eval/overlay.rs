@@ -212,6 +212,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn a_layered_view_reads_as_the_map_with_the_changes_made(
             below in proptest::collection::btree_set(0u8..12, 0..12),

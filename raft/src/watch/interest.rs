@@ -270,7 +270,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(200))]
+        #![proptest_config(tiers::proptest(200))]
         #[test]
         fn it_finds_what_a_plain_list_finds(
             steps in prop::collection::vec((key(), prop::option::of(key()), any::<prop::sample::Index>(), 0..3u8), 1..120),

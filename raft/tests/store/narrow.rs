@@ -149,7 +149,7 @@ async fn compare(members: u64, groups: u32, steps: &[Step], watches: &[Watch]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2))]
+    #![proptest_config(tiers::proptest(2))]
 
     #[test]
     fn the_index_and_the_log_give_the_same_events(steps in vec(step(), 60..200), watches in watches()) {

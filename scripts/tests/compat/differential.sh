@@ -21,7 +21,7 @@ PROGRAM=$(cargo test --workspace --test differential --no-run --message-format=j
 export PROGRAM
 # Most of the time both servers wait for a timer of etcd's, so several seeds run beside each other.
 one() {
-  out=$(SEEDS="$1..$(($1 + 1))" "$PROGRAM" --ignored --exact "$TEST" --nocapture 2>&1) && failed=0 || failed=1
+  out=$(TEST_SEEDS="$1..$(($1 + 1))" "$PROGRAM" --ignored --exact "$TEST" --nocapture 2>&1) && failed=0 || failed=1
   # Parts of a line longer than a pipe takes at once would mix.
   printf '%s\n' "$out" | grep -E '^(seed| |[0-9]+ requests|thread|.*panicked)' || true
   return "$failed"

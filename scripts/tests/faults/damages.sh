@@ -4,7 +4,7 @@
 #   scripts/tests/faults/damages.sh [CASES, default 10000000] [FIRST, default 1]
 #
 # Every core takes a share, in pieces of 100,000; ten million take an hour on two cores. A case that fails is named, and
-# `KEELSON_DAMAGES=N..N+1 cargo test -p keelson-engine damage` runs it alone. env: JOBS (all cores).
+# `TEST_SEEDS=N..N+1 cargo test-all damage::with` runs it alone. env: JOBS (all cores).
 set -euo pipefail
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
@@ -16,5 +16,5 @@ for ((from = first; from < first + cases; from += 100000)); do
   end=$((from + 100000))
   echo "$from..$((end < first + cases ? end : first + cases))"
 done | xargs -P "${JOBS:-$(nproc)}" -I{} sh -c '
-  told=$(KEELSON_DAMAGES={} "$0" damage::with --nocapture 2>&1) || { printf "%s\n" "$told"; exit 255; }
+  told=$(TEST_SEEDS={} "$0" damage::with --include-ignored --nocapture 2>&1) || { printf "%s\n" "$told"; exit 255; }
   printf "%s\n" "$told" | sed -n "s/^.*Coverage/{}/p"' "$test"

@@ -21,8 +21,8 @@ names+=(mutated)
 
 for ((seed = $1; seed < $1 + $2; seed++)); do
   # A recorded failure would change the verdict of later runs with the fixed seed.
-  if ! output=$(PROPTEST_RNG_SEED=$seed PROPTEST_DISABLE_FAILURE_PERSISTENCE=1 cargo test --quiet --workspace --tests -- "${names[@]}" 2>&1); then
-    printf '%s\n\nrepeat a failed test with: PROPTEST_RNG_SEED=%s cargo test --workspace NAME\n' "$output" "$seed"
+  if ! output=$(PROPTEST_RNG_SEED=$seed PROPTEST_DISABLE_FAILURE_PERSISTENCE=1 cargo test-all "${names[@]}" 2>&1); then
+    printf '%s\n\nrepeat a failed test with: PROPTEST_RNG_SEED=%s cargo test-all NAME\n' "$output" "$seed"
     exit 1
   fi
   passed=$(awk '/^test result: ok/ { sum += $4 } END { print sum + 0 }' <<<"$output")

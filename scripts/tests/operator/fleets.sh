@@ -10,4 +10,4 @@ cd "$ROOT"
 [[ ${1:-} != -* && $# -le 2 ]] || usage
 count=${1:-200} first=${2:-1}
 [[ $count =~ ^[1-9][0-9]{0,17}$ && $first =~ ^[1-9][0-9]{0,17}$ ]] || reject "COUNT and FIRST SEED must be positive numbers of at most 18 digits"
-KEELSON_FLEETS=$first..$((first + count)) cargo test --workspace --test integration fleet::seeded -- --nocapture || exit 1
+TEST_SEEDS=$first..$((first + count)) cargo test --workspace --test integration fleet::seeded -- --nocapture || exit 1

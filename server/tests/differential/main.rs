@@ -26,7 +26,6 @@ mod watches;
 mod common;
 
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use common::{Running, served_with, settings, soon};
@@ -109,13 +108,6 @@ fn keelson_answers_as_etcd_did() {
     }
 }
 
-/// The range of seeds in `SEEDS`.
-fn seeds() -> Range<u64> {
-    let text = std::env::var("SEEDS").unwrap_or_else(|_| "1..4".to_owned());
-    let (first, end) = text.split_once("..").expect("SEEDS is FIRST..END");
-    first.parse().expect("a number")..end.parse().expect("a number")
-}
-
 fn steps() -> usize {
     std::env::var("STEPS").map_or(2000, |text| text.parse().expect("STEPS is a number"))
 }
@@ -157,7 +149,7 @@ async fn compare(
 fn keelson_answers_as_etcd_does() {
     let program = etcd::program().expect("ETCD names the program");
     let (mut requests, mut transactions, mut compactions, mut differences) = (0, 0, 0, 0);
-    for seed in seeds() {
+    for seed in tiers::seeds(1..4) {
         let etcd = Etcd::start(&program);
         served(async |running: &mut Running| {
             let (done, difference) = compare(seed, etcd.address, running.client).await;
@@ -180,7 +172,7 @@ fn keelson_answers_as_etcd_does() {
 #[ignore = "makes the recordings anew; needs etcd: scripts/tests/compat/differential.sh --record"]
 fn etcd_is_recorded() {
     let program = etcd::program().expect("ETCD names the program");
-    for seed in seeds() {
+    for seed in tiers::seeds(1..4) {
         let etcd = Etcd::start(&program);
         served(async |running: &mut Running| {
             let (done, difference) = compare(seed, etcd.address, running.client).await;

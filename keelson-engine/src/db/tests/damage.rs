@@ -1,7 +1,6 @@
 //! Random corruption of a store's files: every read returns correct data or an error, and nothing panics.
 //!
-//! A few hundred cases run by default. `KEELSON_DAMAGES=1000..9000` selects a range of seeds, and
-//! `scripts/tests/faults/damages.sh` runs millions.
+//! `scripts/tests/faults/damages.sh` runs millions of cases.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,7 +18,7 @@ use crate::engine::Options;
 use crate::error::{Error, Result};
 use crate::log::LogOptions;
 
-/// The seeds to run unless `KEELSON_DAMAGES` is set.
+/// The seeds of a full run.
 const CASES: Range<u64> = 1..501;
 
 type Content = BTreeMap<Bytes, Bytes>;
@@ -217,14 +216,10 @@ fn case(whole: &Whole, dice: &mut Dice, done: &mut String, coverage: &mut Covera
 
 #[test]
 fn with_any_bytes_changed_a_store_tells_the_truth_or_an_error() {
-    let wanted = std::env::var("KEELSON_DAMAGES").ok().map(|text| {
-        let (first, end) = text.split_once("..").expect("FIRST..END");
-        first.parse().expect("a number")..end.parse().expect("a number")
-    });
     // Small tables, so that several remain after any merge.
     let small = DbOptions { engine: Options { table_bytes: 4 << 10, ..small().engine }, ..small() };
     let wholes = [whole(small, 900, 60, 900), whole(tiny(), 200, 20, 150)];
-    let seeds = wanted.unwrap_or(CASES);
+    let seeds = tiers::seeds(CASES);
     let cases = seeds.end - seeds.start;
     let mut coverage = Coverage::default();
     for seed in seeds {

@@ -1,8 +1,6 @@
 //! Random histories of overlapping transactions, checked against a model with one map per revision. Power
 //! cuts can hit any disk operation. The recovered store must equal one of the maps, no older than the last
 //! acknowledged commit. Range deletions and clean restarts come in between.
-//!
-//! A few dozen histories run by default. `KEELSON_DB_HISTORIES=1000` sets the number.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -20,7 +18,7 @@ use crate::error::Error;
 use crate::table::KeyRange;
 use crate::types::Space;
 
-/// The default for `KEELSON_DB_HISTORIES`.
+/// The histories of a full run.
 const HISTORIES: u64 = 40;
 
 type Content = BTreeMap<String, String>;
@@ -330,10 +328,10 @@ fn history(seed: u64, coverage: &mut Coverage) {
 
 #[test]
 fn overlapping_transactions_do_what_a_plain_map_does_and_a_power_cut_leaves_whole_ones() {
-    let wanted = std::env::var("KEELSON_DB_HISTORIES").ok().and_then(|text| text.parse().ok());
-    let histories = wanted.unwrap_or(HISTORIES);
+    let seeds = tiers::seeds(1..HISTORIES + 1);
+    let histories = seeds.end - seeds.start;
     let mut coverage = Coverage::default();
-    for seed in 1..=histories {
+    for seed in seeds {
         let run = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| history(seed, &mut coverage)));
         if let Err(panic) = run {
             eprintln!("history {seed}");

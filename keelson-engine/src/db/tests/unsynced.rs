@@ -138,10 +138,9 @@ fn automatic_compactions_leave_time_for_merges() {
     assert!(db.compacted() >= 18_000, "compacted at {}", db.compacted());
 }
 
-/// `KEELSON_CRASH_IMAGES` sets the number of images.
 #[test]
 fn crash_images_have_complete_commits_up_to_the_last_sync_at_least() {
-    let wanted = std::env::var("KEELSON_CRASH_IMAGES").map_or(300, |text| text.parse().unwrap());
+    let wanted = tiers::cases(300);
     let (mut images, mut behind, mut merges, mut seed) = (0, 0, 0, 0);
     while images < wanted {
         seed += 1;

@@ -1,8 +1,6 @@
 //! Power cuts during random writes, flushes, merges and segment reuse. Before and after its operations, the
 //! disk records a random crash image: what a power cut at that point could leave. Each image must open and
 //! contain everything that was acknowledged, followed only by complete entries.
-//!
-//! A few hundred images are checked by default. `KEELSON_CRASH_IMAGES=10000` sets the number.
 
 use std::sync::Arc;
 
@@ -12,7 +10,7 @@ use crate::disk::cut::{CutDisk, Dice, Image};
 use crate::engine::Options;
 use crate::table::KeyRange;
 
-/// The default for `KEELSON_CRASH_IMAGES`.
+/// The images of a full run.
 const IMAGES: u64 = 400;
 /// The maximum number of crash images checked per history.
 const IMAGES_PER_HISTORY: u64 = 100;
@@ -129,8 +127,7 @@ fn check(world: &World, dice: &mut Dice) {
 
 #[test]
 fn every_image_of_a_power_cut_recovers_to_what_was_acknowledged() {
-    let wanted = std::env::var("KEELSON_CRASH_IMAGES").ok().and_then(|text| text.parse().ok());
-    let wanted: u64 = wanted.unwrap_or(IMAGES);
+    let wanted = tiers::cases(IMAGES);
     let mut coverage = Coverage::default();
     let mut seed = 0;
     while coverage.images < wanted {

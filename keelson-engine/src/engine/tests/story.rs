@@ -54,7 +54,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(60))]
+    #![proptest_config(tiers::proptest(60))]
     #[test]
     fn the_engine_answers_as_the_model(
         steps in proptest::collection::vec(

@@ -375,7 +375,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(tiers::proptest(64))]
     #[test]
     fn two_engines_with_transfers_are_one_store(rounds in proptest::collection::vec(proptest::collection::vec(step(), 1..16), 1..8)) {
         let mut pair = Pair::new();

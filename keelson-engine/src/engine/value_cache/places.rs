@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(32))]
+        #![proptest_config(tiers::proptest(32))]
         #[test]
         fn the_table_finds_what_a_list_has(steps in vec((any::<u8>(), proptest::bool::weighted(0.7)), 0..400)) {
             let (mut places, mut model) = (Places::default(), Vec::new());

@@ -292,7 +292,7 @@ fn footer_at(disk: &MemoryDisk, end: u64) -> Option<String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, max_shrink_iters: 5000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { max_shrink_iters: 5000, ..tiers::proptest(400) })]
 
     #[test]
     fn what_was_reported_durable_survives_and_nothing_else_appears(

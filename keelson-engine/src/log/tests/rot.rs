@@ -42,7 +42,7 @@ fn place() -> impl Strategy<Value = (usize, u64)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 600, ..ProptestConfig::default() })]
+    #![proptest_config(tiers::proptest(600))]
 
     #[test]
     fn a_flipped_bit_is_reported_with_its_file_or_does_no_harm(

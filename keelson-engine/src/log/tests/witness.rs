@@ -153,6 +153,7 @@ fn a_directory_that_lost_all_but_this_file_is_no_new_one() {
 }
 
 proptest! {
+    #![proptest_config(tiers::proptest(256))]
     #[test]
     fn records_come_back_and_cut_or_changed_ones_do_not(
         generation in any::<u64>(),

@@ -147,7 +147,7 @@ fn scan_all(view: &View, range: &KeyRange, main: i64, direction: Direction, limi
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(200))]
+    #![proptest_config(tiers::proptest(200))]
     #[test]
     fn every_read_is_that_of_a_plain_map(
         changes in proptest::collection::vec((0u8..40, proptest::bool::weighted(0.3)), 1..500),
@@ -302,6 +302,7 @@ fn every_flipped_bit_of_a_table_is_found_and_named() {
 }
 
 proptest! {
+    #![proptest_config(tiers::proptest(256))]
     #[test]
     fn any_bytes_are_refused_as_a_table_without_panic(
         bytes in proptest::collection::vec(any::<u8>(), 0..300),

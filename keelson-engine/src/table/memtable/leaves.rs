@@ -383,7 +383,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(64))]
+        #![proptest_config(tiers::proptest(64))]
         #[test]
         fn keys_are_in_order_and_found(keys in proptest::collection::vec(key(), 1..1000), others in proptest::collection::vec(key(), 50)) {
             let (mut leaves, mut model) = (Leaves::default(), BTreeSet::new());

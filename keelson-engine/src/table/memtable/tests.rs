@@ -35,7 +35,7 @@ fn all_visible(
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(tiers::proptest(64))]
     #[test]
     fn it_answers_as_a_plain_map(
         keys in proptest::collection::vec(0u16..2000, 1..1500),

@@ -42,10 +42,7 @@ async fn a_migration_replaces_all_nodes_within_its_budget() {
 
 #[tokio::test(start_paused = true)]
 async fn whatever_fails_and_whenever_it_dies_each_machine_is_replaced_once() {
-    // Set SEEDS=100 to run more seeds.
-    let seeds = std::env::var("SEEDS").map_or(6, |seeds| seeds.parse().expect("a number"));
-    let first = std::env::var("SEED").map_or(0, |seed| seed.parse().expect("a number"));
-    for seed in first..first + seeds {
+    for seed in tiers::seeds(0..6) {
         let cluster = with_nodes(seed, 6);
         cluster.with(|world| {
             world.run("web", 12, 2);

@@ -164,6 +164,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn exactly_the_expired_leases_are_found(
             steps in proptest::collection::vec((0..6_u8, 0..8_usize, 1..6_i64, 0..900_u64), 0..80),

@@ -181,6 +181,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn any_membership_becomes_the_wanted_one_by_safe_steps(
             voters in proptest::collection::btree_set(1u64..8, 1..5),

@@ -127,6 +127,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn shallow_transactions_decode_as_with_prost(message in fields()) {
             let nested = NestedTxn::decode(&message[..]).ok();

@@ -287,6 +287,7 @@ mod tests {
     use tonic::Code;
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn a_row_has_prosts_bytes_and_its_announced_length(
             key in 0usize..300, value in prop_oneof![Just(0), 0usize..20_000],

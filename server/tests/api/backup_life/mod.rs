@@ -4,7 +4,7 @@
 //! `cluster` runs the members, `model` is the reference, `events` draws what happens, and `checks` has the
 //! properties. A seed fixes the events, but not their timing: members and files are real.
 //!
-//! `BACKUP_SEEDS=100..300 cargo test --test api backup_life` runs other seeds.
+//! `TEST_SEEDS=100..300 cargo test --test api backup_life -- --ignored` runs other seeds.
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "real members, files and clocks")]
 
@@ -30,18 +30,17 @@ const EVENTS: usize = 30;
 
 /// Each seed runs in a process of its own, which has its own clocks and limit on open files.
 #[test]
+#[ignore = "slow"]
 fn every_backup_restores_to_the_model() {
     if let Ok(seed) = std::env::var("BACKUP_SEED") {
         tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_ansi(false).init();
         return block_on(Life::new(seed.parse().unwrap()).run());
     }
-    let seeds = std::env::var("BACKUP_SEEDS").unwrap_or("2..4".to_owned());
-    let (first, end) = seeds.split_once("..").expect("BACKUP_SEEDS is FIRST..END");
     let fails = |seed: &u64| {
         let output = Command::new("sh")
             .args([
                 "-c",
-                &format!("ulimit -n {DESCRIPTORS_MAX} && exec \"$0\" backup_life:: --nocapture 2>&1"),
+                &format!("ulimit -n {DESCRIPTORS_MAX} && exec \"$0\" backup_life:: --ignored --nocapture 2>&1"),
             ])
             .arg(std::env::current_exe().unwrap())
             .env("BACKUP_SEED", seed.to_string())
@@ -52,7 +51,7 @@ fn every_backup_restores_to_the_model() {
         println!("seed {seed}: {}", if has_failed { &text } else { "clean" });
         has_failed
     };
-    let failed: Vec<_> = (first.parse().unwrap()..end.parse().unwrap()).filter(fails).collect();
+    let failed: Vec<_> = tiers::seeds(2..4).filter(fails).collect();
     assert!(failed.is_empty(), "seeds {failed:?} have failed");
 }
 

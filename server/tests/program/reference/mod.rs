@@ -1,7 +1,7 @@
 //! The pages of docs/reference that are generated from the binary: from its `--help` and from its `/metrics`.
 //!
 //! After changing a flag, subcommand or metric, run
-//! `UPDATE_GOLDENFILES=1 cargo test --test program reference::`.
+//! `UPDATE_GOLDENFILES=1 cargo test-all --test=program reference::`.
 
 mod flags;
 mod metrics;
@@ -11,7 +11,7 @@ use std::path::Path;
 
 use crate::common::program::{keelson, succeeds};
 
-const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test --test program reference::";
+const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test-all --test=program reference::";
 
 /// Compares docs/reference/`name` with `body`, or rewrites it if `UPDATE_GOLDENFILES` is set.
 fn check_page(name: &str, body: &str) {

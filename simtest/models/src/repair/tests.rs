@@ -15,7 +15,7 @@ use super::world::World;
 
 #[test]
 fn rebuilds_keep_votes_commits_and_last_copies() {
-    let seeds = std::env::var("REPAIR_SEEDS").map_or(5_000, |count| count.parse().expect("a count"));
+    let seeds = tiers::cases(5_000);
     for members in [3, 5] {
         let mut causes = BTreeSet::new();
         for seed in 0..seeds {

@@ -17,7 +17,6 @@ mod safety;
 mod scenario;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -156,15 +155,8 @@ fn check(seeds: &[u64]) -> BTreeMap<&'static str, usize> {
 
 #[test]
 fn seeded_fleets_keep_the_rules() {
-    let parse = |text: &str| -> Option<Range<u64>> {
-        let (first, end) = text.split_once("..")?;
-        Some(first.parse().ok()?..end.parse().ok()?)
-            .filter(|seeds| !seeds.is_empty() && seeds.end - seeds.start <= 1_000_000)
-    };
-    if let Ok(text) = std::env::var("KEELSON_FLEETS") {
-        check(&Vec::from_iter(
-            parse(&text).expect("KEELSON_FLEETS must be a range of 1 to 1,000,000 seeds, such as 1..201"),
-        ));
+    if let Some(seeds) = tiers::named_seeds() {
+        check(&Vec::from_iter(seeds));
         return;
     }
     // These seeds cover specific cases. 2: equal versions. 3: a missing replacement. 18: a notice while the

@@ -197,6 +197,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         /// The model merges nothing: an interval is covered if its first key is, and the first key behind
         /// each permission that ends within it.
         #[test]

@@ -117,6 +117,7 @@ fn accounts(users: usize, roles: Vec<Vec<Permission>>) -> Auth {
 }
 
 proptest! {
+    #![proptest_config(tiers::proptest(256))]
     #[test]
     fn the_index_of_writers_agrees_with_a_visit_of_all_users(
         roles in prop::collection::vec(prop::collection::vec(permission(), 0..6), 1..5),
@@ -126,7 +127,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(tiers::proptest(24))]
 
     #[test]
     fn lazy_removal_agrees_with_eager_removal(

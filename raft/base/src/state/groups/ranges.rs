@@ -174,6 +174,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tiers::proptest(256))]
         #[test]
         fn owners_are_those_that_keys_were_given_to(
             changes in proptest::collection::vec((0u8..8, proptest::option::of(0u8..9), 0u32..4), 0..12),

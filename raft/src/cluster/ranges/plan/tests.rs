@@ -291,6 +291,7 @@ fn any_key() -> impl Strategy<Value = String> {
 }
 
 proptest! {
+    #![proptest_config(tiers::proptest(256))]
     #[test]
     fn repeated_planning_converges_without_flapping(
         keys in prop::collection::btree_map(any_key(), (1u64..60, prop_oneof![Just(0u64), 0u64..12, 0u64..700]), 0..30),

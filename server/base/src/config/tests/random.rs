@@ -42,7 +42,7 @@ fn word() -> impl Strategy<Value = String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 192, ..ProptestConfig::default() })]
+    #![proptest_config(tiers::proptest(192))]
 
     #[test]
     fn no_words_make_it_panic(args in prop::collection::vec(word(), 0..6), variable in word()) {

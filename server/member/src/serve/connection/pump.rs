@@ -400,7 +400,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(48))]
+        #![proptest_config(tiers::proptest(48))]
         #[test]
         fn bytes_cross_threads_unchanged_in_both_directions(
             room in prop_oneof![100usize..2000, 2000usize..300_000],

@@ -139,7 +139,7 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<(), Violation> {
 
 #[test]
 fn a_copy_ends_in_time_and_returns_to_the_preferred_source() {
-    let seeds = std::env::var("REPAIR_SEEDS").map_or(2_000, |count| count.parse().expect("a count"));
+    let seeds = tiers::cases(2_000);
     for seed in 0..seeds {
         assert_eq!(run(seed, None), Ok(()), "seed {seed}");
     }

@@ -16,7 +16,7 @@ const STEPS: usize = 100;
 
 #[test]
 fn copies_equal_their_base_and_combine_intact_parts() {
-    let seeds = std::env::var("REPAIR_SEEDS").map_or(2_000, |count| count.parse().expect("a count"));
+    let seeds = tiers::cases(2_000);
     let mut events = BTreeSet::new();
     for seed in 0..seeds {
         let world = run(seed, None).unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"));
