@@ -157,6 +157,17 @@ async fn a_failed_comparison_takes_no_locks() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_home_leader_that_may_be_deposed_reports_no_failed_comparison() {
+    let [(cluster, key), _] = clusters().await;
+    cluster.network.separate(1, &[2, 3], true);
+    let mut request = std::pin::pin!(cluster.store(1).txn(guarded(key, 2)));
+    let early = timeout(Duration::from_millis(200), &mut request).await;
+    assert!(early.is_err(), "another leader may have changed the guard");
+    cluster.network.separate(1, &[2, 3], false);
+    assert!(!request.await.expect("it is served").answer.succeeded);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_loser_of_a_conflict_keeps_its_locks_briefly_for_retries_and_rivals() {
     let [(cluster, key), _] = clusters().await;
     let store = cluster.store(cluster.leader().await);

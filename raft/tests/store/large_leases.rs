@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::{join, join3};
+use futures_util::future::{join, join_all, join3};
 use raft::request::{CompareResult, CompareTarget, Put, TxnOp};
 use tokio::time::{sleep, timeout};
 
@@ -84,6 +84,52 @@ async fn a_transaction_does_not_lock_its_guard_while_it_waits_for_a_large_revoca
             assert_eq!(cluster.server(1).get(&key, 0).await.map(|kv| kv.create_revision), written);
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_revocation_locks_a_key_whose_attachment_awaits_its_cut() {
+    let [(cluster, _), _] = clusters().await;
+    // A lock request then takes 20 ms, and a write waits at least 100 ms for its cut.
+    (1..=3).for_each(|id| cluster.network.delay(id, Duration::from_millis(20)));
+    let owner = cluster.server(3);
+    owner.grant(LEASE, 600).await;
+    owner.attach((0..10).map(|n| format!("c{n}")), "", LEASE).await;
+    owner.put("c-late", "").await;
+    sleep(Duration::from_secs(1)).await;
+    let read = async {
+        sleep(Duration::from_millis(50)).await;
+        let exists = compare("c-late", CompareResult::Greater, CompareTarget::Version(0));
+        cluster.store(3).txn(txn(vec![exists], vec![TxnOp::Put(put("c-other", ""))], vec![])).await
+    };
+    let ((), revoked, read) =
+        join3(owner.attach(["c-late"], "", LEASE), cluster.store(1).lease_revoke(LEASE), read).await;
+    revoked.expect("revoked");
+    assert!(!read.expect("it is served").answer.succeeded, "the reader waits for the revocation");
+}
+
+#[tokio::test(start_paused = true)]
+async fn rows_that_were_fetched_before_the_end_of_a_large_revocation_are_fetched_again() {
+    let [_, (cluster, prefix)] = clusters().await;
+    attach(&cluster, prefix, 600).await;
+    let store = cluster.store(cluster.leader().await);
+    let exists = compare(&format!("{prefix}01"), CompareResult::Greater, CompareTarget::Version(0));
+    let request = txn(vec![exists], vec![TxnOp::Put(put("b", "yes"))], vec![TxnOp::Put(put("b", "no"))]);
+    // Each reader has its own pace, so that some fetch is in flight when the revocation ends.
+    let last_success = async |pause_ms: u64| {
+        let mut last = 0;
+        loop {
+            sleep(Duration::from_millis(pause_ms)).await;
+            let response = store.txn(request.clone()).await.expect("it is served");
+            if !response.answer.succeeded {
+                return last;
+            }
+            last = response.revision;
+        }
+    };
+    let revoke = async { store.lease_revoke(LEASE).await.expect("revoked").revision };
+    let (revoked, lasts) = join(revoke, join_all((1..=16).map(last_success))).await;
+    assert!(lasts.iter().any(|last| *last > 0), "readers run beside the revocation");
+    assert!(lasts.iter().all(|last| *last < revoked), "{lasts:?} saw a key that was deleted at {revoked}");
 }
 
 #[tokio::test(start_paused = true)]

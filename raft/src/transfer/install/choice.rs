@@ -129,4 +129,14 @@ mod tests {
             assert_eq!(sources(&rates).await, want, "{why}");
         }
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_period_grows_with_the_silence_and_stays_until_a_source_is_fast() {
+        let mut choice = Choice::new(&[1, 2]);
+        let periods = [0, 0, 0, 0, 1, FAST].map(|rate| {
+            choice.note_rate(rate, |_| true);
+            choice.period.as_millis()
+        });
+        assert_eq!(periods, [2_000, 2_000, 3_000, 4_500, 4_500, 2_000]);
+    }
 }

@@ -171,6 +171,12 @@ mod tests {
     }
 
     #[test]
+    fn the_reach_is_compared_by_term_and_then_by_index() {
+        let promises = Promises { me: 1, group: 0, inventories: &inventories(&[Stopped(7), Down, Down]) };
+        assert_eq!([(0, 9), (2, 3)].map(|last| promises.check_last(last).is_ok()), [false, true]);
+    }
+
+    #[test]
     fn a_forgotten_vote_needs_every_voter() {
         for (members, want, why) in [
             (&[Stopped(7), Down, Down], Some(None), "it keeps its vote"),

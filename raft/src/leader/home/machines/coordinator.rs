@@ -621,6 +621,15 @@ mod tests {
     }
 
     #[test]
+    fn a_large_revocation_waits_for_a_move() {
+        let (mut across, layout, now) = idle();
+        start(&mut across, &layout, vec![Command::Range(RangeChange::Move { key: "a".into(), to: 2 })]);
+        across.submit(Caller::Member, Command::LeaseRevoke(7), vec![KeyRange::all()], None, now + TIMEOUT);
+        across.start_waiting(&layout, now);
+        assert_eq!(across.running(), 1);
+    }
+
+    #[test]
     fn kept_locks_serve_the_writes_within_their_claims_until_they_expire() {
         let write = |guard, key| guarded_delete(guard, key, String::new());
         let (mut across, mut layout, now) = idle();
@@ -637,6 +646,8 @@ mod tests {
         ] {
             assert_eq!(across.has_locks_for(&write(guard, key), &layout), want, "{why}");
         }
+        start(&mut across, &layout, vec![Command::Range(RangeChange::Move { key: "a".into(), to: 2 })]);
+        assert_eq!(across.running(), 1, "a move waits for the claims of kept locks");
         across.fence(Order::default());
         assert!(!across.has_locks_for(&write("g", "a"), &layout), "a fence releases all locks");
 
