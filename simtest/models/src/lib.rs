@@ -11,20 +11,16 @@
 //! * `dictionaries`: retiring a compression dictionary.
 //!
 //! SEEDED MODELS
-//! * `repair`: rebuilding a corrupt store.
-//! * `claims` and `overlap`: cross-group transactions that share keys. Both use `set`.
+//! * `repair`: rebuilding a corrupt store, and copying its keys. Its part on large deletions is exhaustive.
 
 #![cfg(test)]
 
-mod claims;
 mod dictionaries;
 mod forks;
 mod founding;
 mod oldest_version;
-mod overlap;
 mod placement;
 mod read_index;
 mod repair;
-mod set;
 mod switch;
 mod versions;

@@ -6,7 +6,7 @@
 //!
 //! INVARIANT: a lock waits only for older transactions, so no cycle of waits spans several groups. A
 //! revocation keeps its locks while it takes more under a newer number. A write that waits for one, directly
-//! or behind another write, therefore has no barrier. `simtest/models/src/claims.rs` checks these rules.
+//! or behind another write, therefore has no barrier.
 
 use std::collections::BTreeMap;
 

@@ -11,7 +11,7 @@
 //! A move keeps the responses that have arrived, but costs a new listing of the index. So a measurement lasts
 //! twice as long each time that the copy leaves that candidate.
 //!
-//! INVARIANTS, checked by `simtest/models/src/repair/copy/choice.rs`
+//! INVARIANTS
 //! * A copy ends within a bound whenever one candidate is healthy, however slow.
 //! * After a short fault the copy returns to the preferred candidate.
 

@@ -11,7 +11,12 @@
 //! * A move, and a change of users.
 //!
 //! Even these share the keys that they only read. A large revocation claims no keys, but excludes all moves and
-//! changes of users. `simtest/models/src/overlap.rs` and `claims.rs` check these rules.
+//! changes of users.
+//!
+//! INVARIANTS
+//! * When a write takes effect, its keys are as it has read them.
+//! * No transaction overtakes an earlier write of a key that it reads, unless both may overlap or a revocation
+//!   is involved. For a group's own writes, `group::lock_queue` ensures that.
 
 use std::collections::BTreeSet;
 

@@ -7,7 +7,7 @@
 //!
 //! INVARIANTS
 //! * A write under kept locks reads only keys that they cover, and changes only keys that are claimed for
-//!   writing. `simtest/models/src/overlap.rs` checks that this is safe.
+//!   writing. The claims stay as long as the locks, so these keys do not move meanwhile.
 //! * Using a kept lock does not extend it, so it delays other requests by at most [`KEPT_FOR`].
 
 use std::collections::{BTreeMap, BTreeSet};

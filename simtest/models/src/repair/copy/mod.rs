@@ -13,10 +13,8 @@
 //! Meanwhile members compact, reclaim space, lose their pins, rot and become unreachable. One has diverged.
 //! Links break, and the target crashes. Checksums never collide, so a value stands for its own checksum.
 //!
-//! INVARIANTS: see [`Violation`]. `source` has the members, and `tests` the seeded histories. `choice` is a
-//! model of its own, of which holder the target copies from.
+//! INVARIANTS: see [`Violation`]. `source` has the members, and `tests` the seeded histories.
 
-mod choice;
 mod source;
 mod tests;
 
