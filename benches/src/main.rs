@@ -1,6 +1,6 @@
 //! `keelson-load`: load from the outside, for any server that speaks etcd's API.
 //!
-//! It shares no code with the store, on purpose: what it says of Keelson it says of etcd by the same means.
+//! It shares only the protobuf messages with the store, on purpose: it measures Keelson and etcd by the same means.
 //! One thread: a current-thread runtime, so that the client costs little on a machine that the server shares.
 //!
 //! Reading order: [`cli`], [`client`] (gRPC on h2), [`values`] (Kubernetes objects), [`load`] (throughput and latency),

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::cli::BesideArgs;
 use crate::client::fields::watch_answer;
 use crate::client::stream::watch;
-use crate::client::wire::{self, DeleteRangeRequest, RangeRequest, WatchCreateRequest, frame, path};
+use crate::client::wire::{self, frame, path};
 use crate::client::{Connection, Failure, head_revision};
 use crate::clock;
 use crate::load::driver::{self, Limit, Plan};
@@ -123,8 +123,9 @@ pub(crate) async fn prepare(args: &BesideArgs) -> Result<Background, Failure> {
         Kind::Lease => {
             let mut pieces = Vec::new();
             for number in 0..args.pieces {
-                let request = wire::LeaseGrantRequest { id: 0, ttl_seconds: TTL_SECONDS };
-                let wire::LeaseGrantResponse { id } = connection.call(path::LEASE_GRANT, &request).await?;
+                let request = wire::LeaseGrantRequest { id: 0, ttl: TTL_SECONDS };
+                let wire::LeaseGrantResponse { id, .. } =
+                    connection.call(path::LEASE_GRANT, &request).await?;
                 write(args, &format!("{PREFIX}lease{number}/"), amount, id).await?;
                 pieces.push(Piece::Call(path::LEASE_REVOKE, frame(&wire::LeaseRevokeRequest { id })));
             }
@@ -135,7 +136,7 @@ pub(crate) async fn prepare(args: &BesideArgs) -> Result<Background, Failure> {
             for number in 0..args.pieces {
                 let prefix = format!("{PREFIX}delete{number}/");
                 write(args, &prefix, amount, 0).await?;
-                pieces.push(Piece::Call(path::DELETE_RANGE, frame(&DeleteRangeRequest::prefix(&prefix))));
+                pieces.push(Piece::Call(path::DELETE_RANGE, frame(&wire::delete_prefix(&prefix))));
             }
             (pieces, false)
         }
@@ -152,8 +153,8 @@ pub(crate) async fn prepare(args: &BesideArgs) -> Result<Background, Failure> {
         Kind::List | Kind::Stream | Kind::Defragment | Kind::Snapshot | Kind::Checkpoint => {
             write(args, &all, amount, 0).await?;
             let piece = match args.background {
-                Kind::List => Piece::Call(path::RANGE, frame(&RangeRequest::prefix(PREFIX))),
-                Kind::Stream => Piece::Call(path::RANGE_STREAM, frame(&RangeRequest::prefix(PREFIX))),
+                Kind::List => Piece::Call(path::RANGE, frame(&wire::get_prefix(PREFIX))),
+                Kind::Stream => Piece::Call(path::RANGE_STREAM, frame(&wire::get_prefix(PREFIX))),
                 Kind::Snapshot => Piece::Call(path::SNAPSHOT, frame(&())),
                 Kind::Checkpoint => Piece::Checkpoint,
                 _ => Piece::Call(path::DEFRAGMENT, frame(&())),
@@ -211,7 +212,7 @@ pub(crate) async fn space_is_back(connection: &mut Connection) -> Result<(), Fai
 
 /// Watches from revision `from` until `changes` events have arrived.
 async fn catch_up(connection: &mut Connection, from: i64, changes: u64) -> Result<(), Failure> {
-    let (_requests, mut answers) = watch(connection, WatchCreateRequest::prefix(PREFIX, from)).await?;
+    let (_requests, mut answers) = watch(connection, wire::watch_prefix(PREFIX, from)).await?;
     let mut told = 0;
     while told < changes {
         let Some(message) = answers.next_bytes().await? else {

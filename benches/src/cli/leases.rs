@@ -4,7 +4,7 @@ use clap::Args;
 use tokio::task::JoinSet;
 
 use crate::client::fields::Fields;
-use crate::client::wire::{LeaseGrantRequest, LeaseRevokeRequest, frame, path};
+use crate::client::wire::{LeaseGrantRequest, LeaseKeepAliveRequest, frame, path};
 use crate::client::{Connection, Endpoint, Failure, stream};
 use crate::clock;
 
@@ -42,8 +42,8 @@ pub(super) async fn leases(args: &LeasesArgs) -> Result<bool, Failure> {
                 return renew_all(&mut connection, &ids).await;
             }
             for id in ids {
-                let ttl_seconds = i64::from(expire_after) - started.elapsed().as_secs().cast_signed();
-                connection.unary(path::LEASE_GRANT, frame(&LeaseGrantRequest { ttl_seconds, id })).await?;
+                let ttl = i64::from(expire_after) - started.elapsed().as_secs().cast_signed();
+                connection.unary(path::LEASE_GRANT, frame(&LeaseGrantRequest { ttl, id })).await?;
             }
             Ok(())
         });
@@ -55,8 +55,7 @@ pub(super) async fn leases(args: &LeasesArgs) -> Result<bool, Failure> {
 
 async fn renew_all(connection: &mut Connection, ids: &[i64]) -> Result<(), Failure> {
     for ids in ids.chunks(256) {
-        // A keepalive has the same single field as a revocation.
-        let requests = ids.iter().flat_map(|&id| frame(&LeaseRevokeRequest { id })).collect();
+        let requests = ids.iter().flat_map(|&id| frame(&LeaseKeepAliveRequest { id })).collect();
         let mut responses = stream::answers(connection, path::LEASE_KEEP_ALIVE, requests).await?;
         for id in ids {
             if Fields(&responses.next_bytes().await?.unwrap_or_default()).number(3)? <= 0 {

@@ -300,7 +300,7 @@ pub(super) async fn list(args: &ListArgs) -> Result<bool, Failure> {
         keys_only: args.keys_only,
         count_only: args.count_only,
         serializable: args.serializable,
-        ..RangeRequest::prefix(&load.prefix)
+        ..wire::get_prefix(&load.prefix)
     };
     let method = if args.stream { path::RANGE_STREAM } else { path::RANGE };
     let make = |slot| {
@@ -316,7 +316,7 @@ pub(super) async fn count(args: &CountArgs) -> Result<bool, Failure> {
     let newest = if args.random_revision { Some(head_revision(&load.endpoint).await?) } else { None };
     let last = Rc::new(Cell::new(0));
     let make = |slot| Count {
-        range: RangeRequest::prefix(&load.prefix),
+        range: wire::get_prefix(&load.prefix),
         starts: starts.clone(),
         newest,
         random: slot_random(load.seed, slot),
@@ -332,7 +332,7 @@ pub(super) async fn page(args: &PageArgs) -> Result<bool, Failure> {
         limit: i64::from(args.limit),
         keys_only: args.keys_only,
         serializable: args.serializable,
-        ..RangeRequest::prefix(&load.prefix)
+        ..wire::get_prefix(&load.prefix)
     };
     let read = Rc::new(Read::default());
     let make = |slot| {
@@ -352,7 +352,7 @@ pub(super) async fn page(args: &PageArgs) -> Result<bool, Failure> {
 
 pub(super) async fn range_stream(args: &StreamArgs) -> Result<bool, Failure> {
     let load = &args.load;
-    let request = RangeRequest { serializable: args.serializable, ..RangeRequest::prefix(&load.prefix) };
+    let request = RangeRequest { serializable: args.serializable, ..wire::get_prefix(&load.prefix) };
     let path = if args.unary { path::RANGE } else { path::RANGE_STREAM };
     let name = if args.unary { "range-unary" } else { "range-stream" };
     let make = |_| List::new(request.clone(), path, None);
@@ -369,7 +369,7 @@ pub(super) async fn mixed(args: &MixedArgs) -> Result<bool, Failure> {
     let (keys, values) = (load.keys()?, load.values());
     let known = KnownRevisions::read(&load.endpoint, &keys).await?;
     let plan = load.plan(None);
-    let (all, last) = (RangeRequest::prefix(&load.prefix), Rc::new(Cell::new(0)));
+    let (all, last) = (wire::get_prefix(&load.prefix), Rc::new(Cell::new(0)));
     // Every part of a slot draws its own numbers: from seeds that no other slot has, nor one that warms up.
     let random = |slot: usize, part: usize| slot_random(load.seed, slot + 2 * plan.slots() * part);
     let make = |slot: usize| {

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::{positive, print};
 use crate::client::stream::{self, Answers, Requests};
-use crate::client::wire::{RangeRequest, WatchCreateRequest, frame, path};
+use crate::client::wire::{self, RangeRequest, frame, path};
 use crate::client::{Connection, Endpoint, Failure};
 use crate::load::process::Processes;
 
@@ -92,7 +92,7 @@ pub(super) async fn unread(args: &UnreadArgs) -> Result<bool, Failure> {
     let mut watches: Vec<(Requests, Answers)> = Vec::new();
     for n in 0..streams {
         let connection = &mut connections[n % usize::from(args.connections)];
-        watches.push(stream::watch(connection, WatchCreateRequest::all_keys(args.from)).await?);
+        watches.push(stream::watch(connection, wire::watch_all(args.from)).await?);
     }
     pause().await;
     let with_watches = resident()?;

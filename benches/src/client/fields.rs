@@ -170,7 +170,7 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::client::wire;
+    use crate::client::wire::{self, EventType};
 
     fn row(key: &'static str, value: &'static str) -> wire::KeyValue {
         wire::KeyValue { key: key.into(), value: value.into(), mod_revision: -1, ..Default::default() }
@@ -178,11 +178,19 @@ mod tests {
 
     #[test]
     fn a_watch_answer_as_prost_writes_it() {
-        let event = |kind, value| wire::Event { kind, kv: Some(row("k", value)) };
+        let event = |kind: EventType, value| wire::Event {
+            r#type: kind as i32,
+            kv: Some(row("k", value)),
+            prev_kv: None,
+        };
         let message = wire::WatchResponse {
             header: Some(wire::ResponseHeader { revision: 1 << 40, ..Default::default() }),
             watch_id: -1,
-            events: vec![event(0, "one"), event(wire::EVENT_DELETE, ""), event(0, "two")],
+            events: vec![
+                event(EventType::Put, "one"),
+                event(EventType::Delete, ""),
+                event(EventType::Put, "two"),
+            ],
             ..Default::default()
         };
         let mut values = Vec::new();

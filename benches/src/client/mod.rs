@@ -1,6 +1,6 @@
 //! A lean gRPC client for any etcd endpoint, straight on `h2`: one connection is one TCP stream and one task.
 //!
-//! It knows gRPC framing and the few etcd messages that the tool sends, and nothing of load or checking. It does not
+//! It knows gRPC framing and the requests that the tool sends, and nothing of load or checking. It does not
 //! reconnect, retry or time out: whoever measures wants to see each failure.
 //!
 //! Reading order: [`wire`] (messages), [`failure`], [`coalesce`] (one write system call for a batch of frames),
@@ -21,4 +21,4 @@ pub(crate) mod wire;
 
 pub(crate) use connection::{Connection, Endpoint};
 pub(crate) use failure::Failure;
-pub(crate) use requests::head_revision;
+pub(crate) use requests::{Leadership, head_revision};

@@ -141,13 +141,9 @@ mod tests {
     use crate::client::Connection;
     use crate::client::scripted::{Answer, serve};
     use crate::client::stream::answers;
-    use crate::client::wire::{KeyValue, RangeRequest, RangeResponse, ResponseHeader, frame, path};
-
-    #[derive(prost::Message)]
-    struct StreamResponse {
-        #[prost(message, required, tag = "1")]
-        range: RangeResponse,
-    }
+    use crate::client::wire::{
+        KeyValue, RangeRequest, RangeResponse, RangeStreamResponse, ResponseHeader, frame, path,
+    };
 
     #[tokio::test(flavor = "local")]
     async fn responses_are_read_across_frames_and_a_truncated_one_fails() {
@@ -159,7 +155,7 @@ mod tests {
         };
         let header = Some(ResponseHeader { revision: 1000, ..ResponseHeader::default() });
         let range = RangeResponse { header, kvs: vec![row("first"), row("last")], more: true, count: 9 };
-        let message = frame(&StreamResponse { range });
+        let message = frame(&RangeStreamResponse { range_response: Some(range) });
         for (frame_bytes, missing) in [(1, 0), (7, 0), (10_000, 0), (7, 100)] {
             let body = [&message[..], &message[..message.len() - missing]].concat();
             let frames = Vec::from_iter(body.chunks(frame_bytes).map(Bytes::copy_from_slice));

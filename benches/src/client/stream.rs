@@ -5,7 +5,9 @@ use prost::Message;
 
 use super::connection::{Connection, check_status};
 use super::failure::Failure;
-use super::wire::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse, frame, path};
+use super::wire::{
+    RequestUnion, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse, frame, path,
+};
 
 /// Takes the next whole gRPC message off `received`; `None` if it has not come yet.
 pub(crate) fn next_message(received: &mut BytesMut) -> Option<Bytes> {
@@ -28,8 +30,7 @@ impl Requests {
     /// # Errors
     /// [`Failure::Transport`] if the stream is gone.
     pub(crate) fn create(&mut self, create: WatchCreateRequest) -> Result<(), Failure> {
-        let request = WatchRequest { create: Some(create), progress: None };
-        Ok(self.0.send_data(frame(&request), false)?)
+        Ok(self.0.send_data(watch_frame(RequestUnion::CreateRequest(create)), false)?)
     }
 
     /// Asks up to which revision everything has been sent.
@@ -37,8 +38,7 @@ impl Requests {
     /// # Errors
     /// [`Failure::Transport`] if the stream is gone.
     pub(crate) fn ask_progress(&mut self) -> Result<(), Failure> {
-        let request = WatchRequest { create: None, progress: Some(WatchProgressRequest {}) };
-        Ok(self.0.send_data(frame(&request), false)?)
+        Ok(self.0.send_data(watch_frame(RequestUnion::ProgressRequest(WatchProgressRequest {})), false)?)
     }
 }
 
@@ -115,9 +115,13 @@ pub(crate) async fn watch(
     connection: &mut Connection,
     first: WatchCreateRequest,
 ) -> Result<(Requests, Answers), Failure> {
-    let request = frame(&WatchRequest { create: Some(first), progress: None });
+    let request = watch_frame(RequestUnion::CreateRequest(first));
     let (response, requests) = connection.start(path::WATCH, request, false).await?;
     Ok((Requests(requests), Answers::of(response).await?))
+}
+
+fn watch_frame(request: RequestUnion) -> Bytes {
+    frame(&WatchRequest { request_union: Some(request) })
 }
 
 #[cfg(test)]

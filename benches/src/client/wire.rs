@@ -1,9 +1,20 @@
-//! The etcd messages that the tool sends and reads, as protobuf structs.
-//!
-//! Only the fields in use are declared; others are skipped when decoding. A protobuf `oneof` is written here as several
-//! optional fields of which one is set: the bytes are the same. A message without fields is `()`.
+//! The messages that the tool sends and reads: those of `keelson-proto`, their gRPC framing, and constructors
+//! of the frequent requests. A message without fields is `()`.
 
 use bytes::{BufMut, Bytes, BytesMut};
+pub(crate) use keelson_proto::etcdserverpb::alarm_request::AlarmAction;
+use keelson_proto::etcdserverpb::compare::TargetUnion;
+pub(crate) use keelson_proto::etcdserverpb::compare::{CompareResult, CompareTarget};
+use keelson_proto::etcdserverpb::request_op::Request;
+pub(crate) use keelson_proto::etcdserverpb::watch_create_request::FilterType;
+pub(crate) use keelson_proto::etcdserverpb::watch_request::RequestUnion;
+pub(crate) use keelson_proto::etcdserverpb::*;
+pub(crate) use keelson_proto::keelsonpb::{
+    GroupListResponse, OwnedRange, RangeListResponse, RangeMoveRequest, RangePolicySetRequest,
+    SetListResponse,
+};
+pub(crate) use keelson_proto::mvccpb::event::EventType;
+pub(crate) use keelson_proto::mvccpb::*;
 use prost::Message;
 
 /// Paths of the methods called.
@@ -31,18 +42,8 @@ pub(crate) mod path {
     pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 }
 
-/// `AlarmAction::DEACTIVATE` of etcd.
-pub(crate) const ALARM_DEACTIVATE: i32 = 2;
-/// `CompareTarget::MOD` of etcd.
-pub(crate) const COMPARE_TARGET_MOD: i32 = 2;
 /// Keelson's compare target for the last change in a range.
 pub(crate) const COMPARE_TARGET_LAST_CHANGE: i32 = 1000;
-/// `CompareResult::LESS` of etcd.
-pub(crate) const COMPARE_LESS: i32 = 2;
-/// `EventType::DELETE` of etcd.
-pub(crate) const EVENT_DELETE: i32 = 1;
-/// `FilterType::NOPUT` of etcd.
-pub(crate) const FILTER_NO_PUT: i32 = 0;
 
 /// A message as one gRPC frame: a zero byte (not compressed), the length as four bytes big-endian, the message.
 pub(crate) fn frame(message: &impl Message) -> Bytes {
@@ -78,192 +79,85 @@ pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
     Bytes::from_static(b"\0")
 }
 
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct AuthenticateRequest {
-    #[prost(string, tag = "1")]
-    pub(crate) name: String,
-    #[prost(string, tag = "2")]
-    pub(crate) password: String,
+/// A read of all keys that begin with `prefix`.
+pub(crate) fn get_prefix(prefix: &str) -> RangeRequest {
+    let (key, range_end) = prefix_range(prefix);
+    RangeRequest { key, range_end, ..Default::default() }
 }
 
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct ResponseHeader {
-    #[prost(uint64, tag = "2")]
-    pub(crate) member_id: u64,
-    #[prost(int64, tag = "3")]
-    pub(crate) revision: i64,
+/// A deletion of all keys that begin with `prefix`.
+pub(crate) fn delete_prefix(prefix: &str) -> DeleteRangeRequest {
+    let (key, range_end) = prefix_range(prefix);
+    DeleteRangeRequest { key, range_end, prev_kv: false }
 }
 
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct KeyValue {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(crate) key: Bytes,
-    #[prost(int64, tag = "2")]
-    pub(crate) create_revision: i64,
-    #[prost(int64, tag = "3")]
-    pub(crate) mod_revision: i64,
-    #[prost(int64, tag = "4")]
-    pub(crate) version: i64,
-    #[prost(bytes = "bytes", tag = "5")]
-    pub(crate) value: Bytes,
+/// A watcher of the keys that begin with `prefix`, from `start_revision` on; 0 is what is yet to come.
+pub(crate) fn watch_prefix(prefix: &str, start_revision: i64) -> WatchCreateRequest {
+    let (key, range_end) = prefix_range(prefix);
+    WatchCreateRequest { key, range_end, start_revision, ..Default::default() }
 }
 
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct RangeRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(crate) key: Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(crate) range_end: Bytes,
-    #[prost(int64, tag = "3")]
-    pub(crate) limit: i64,
-    #[prost(int64, tag = "4")]
-    pub(crate) revision: i64,
-    #[prost(bool, tag = "7")]
-    pub(crate) serializable: bool,
-    #[prost(bool, tag = "8")]
-    pub(crate) keys_only: bool,
-    #[prost(bool, tag = "9")]
-    pub(crate) count_only: bool,
-}
-
-impl RangeRequest {
-    /// A read of all keys that begin with `prefix`.
-    pub(crate) fn prefix(prefix: &str) -> Self {
-        let (key, range_end) = (Bytes::copy_from_slice(prefix.as_bytes()), prefix_end(prefix.as_bytes()));
-        RangeRequest { key, range_end, ..Default::default() }
+/// A watcher of all keys from `start_revision` on.
+pub(crate) fn watch_all(start_revision: i64) -> WatchCreateRequest {
+    let everything = Bytes::from_static(b"\0");
+    WatchCreateRequest {
+        key: everything.clone(),
+        range_end: everything,
+        start_revision,
+        ..Default::default()
     }
 }
 
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct RangeResponse {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) header: Option<ResponseHeader>,
-    #[prost(message, repeated, tag = "2")]
-    pub(crate) kvs: Vec<KeyValue>,
-    #[prost(bool, tag = "3")]
-    pub(crate) more: bool,
-    #[prost(int64, tag = "4")]
-    pub(crate) count: i64,
+/// A put; `lease` 0 is none.
+pub(crate) fn put(key: Bytes, value: Bytes, lease: i64) -> PutRequest {
+    PutRequest { key, value, lease, ..Default::default() }
 }
 
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct PutRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(crate) key: Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(crate) value: Bytes,
-    #[prost(int64, tag = "3")]
-    pub(crate) lease: i64,
+/// As [`put`], in a transaction.
+pub(crate) fn put_op(key: Bytes, value: Bytes, lease: i64) -> RequestOp {
+    RequestOp { request: Some(Request::RequestPut(put(key, value, lease))) }
 }
 
-impl PutRequest {
-    /// A put without a lease.
-    pub(crate) fn new(key: Bytes, value: Bytes) -> Self {
-        PutRequest { key, value, lease: 0 }
+/// A read of one key, in a transaction.
+pub(crate) fn get_op(key: Bytes) -> RequestOp {
+    RequestOp { request: Some(Request::RequestRange(RangeRequest { key, ..Default::default() })) }
+}
+
+/// A deletion of one key, in a transaction.
+pub(crate) fn delete_op(key: Bytes) -> RequestOp {
+    RequestOp { request: Some(Request::RequestDeleteRange(DeleteRangeRequest { key, ..Default::default() })) }
+}
+
+/// The compare that holds if the mod revision of `key` is `revision`.
+pub(crate) fn mod_revision_is(key: Bytes, revision: i64) -> Compare {
+    Compare {
+        result: CompareResult::Equal as i32,
+        target: CompareTarget::Mod as i32,
+        key,
+        range_end: Bytes::new(),
+        target_union: Some(TargetUnion::ModRevision(revision)),
     }
 }
 
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct PutResponse {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) header: Option<ResponseHeader>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct DeleteRangeRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(crate) key: Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(crate) range_end: Bytes,
-}
-
-impl DeleteRangeRequest {
-    /// A deletion of all keys that begin with `prefix`.
-    pub(crate) fn prefix(prefix: &str) -> Self {
-        let (key, range_end) = (Bytes::copy_from_slice(prefix.as_bytes()), prefix_end(prefix.as_bytes()));
-        DeleteRangeRequest { key, range_end }
-    }
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct DeleteRangeResponse {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) header: Option<ResponseHeader>,
-    #[prost(int64, tag = "2")]
-    pub(crate) deleted: i64,
-}
-
-/// A compare; `result` 0 is EQUAL.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Compare {
-    #[prost(int32, tag = "1")]
-    pub(crate) result: i32,
-    #[prost(int32, tag = "2")]
-    pub(crate) target: i32,
-    #[prost(bytes = "bytes", tag = "3")]
-    pub(crate) key: Bytes,
-    #[prost(int64, optional, tag = "6")]
-    pub(crate) mod_revision: Option<i64>,
-    #[prost(bytes = "bytes", tag = "64")]
-    pub(crate) range_end: Bytes,
-}
-
-/// One operation of a transaction; exactly one field is set.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct RequestOp {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) range: Option<RangeRequest>,
-    #[prost(message, optional, tag = "2")]
-    pub(crate) put: Option<PutRequest>,
-    #[prost(message, optional, tag = "3")]
-    pub(crate) delete_range: Option<DeleteRangeRequest>,
-}
-
-impl RequestOp {
-    /// A put.
-    pub(crate) fn put(put: PutRequest) -> Self {
-        RequestOp { put: Some(put), ..Default::default() }
-    }
-
-    /// A read of one key.
-    pub(crate) fn get(key: Bytes) -> Self {
-        RequestOp { range: Some(RangeRequest { key, ..Default::default() }), ..Default::default() }
-    }
-
-    /// A delete of one key.
-    pub(crate) fn delete(key: Bytes) -> Self {
-        let delete = DeleteRangeRequest { key, range_end: Bytes::new() };
-        RequestOp { delete_range: Some(delete), ..Default::default() }
-    }
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct ResponseOp {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) range: Option<RangeResponse>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct TxnRequest {
-    #[prost(message, repeated, tag = "1")]
-    pub(crate) compare: Vec<Compare>,
-    #[prost(message, repeated, tag = "2")]
-    pub(crate) success: Vec<RequestOp>,
-    #[prost(message, repeated, tag = "3")]
-    pub(crate) failure: Vec<RequestOp>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct TxnResponse {
+/// A [`TxnResponse`] that skips the responses to writes, so that the measured loops do not decode them.
+#[derive(Message)]
+pub(crate) struct TxnOutcome {
     #[prost(message, optional, tag = "1")]
     pub(crate) header: Option<ResponseHeader>,
     #[prost(bool, tag = "2")]
     pub(crate) succeeded: bool,
     #[prost(message, repeated, tag = "3")]
-    pub(crate) responses: Vec<ResponseOp>,
+    pub(crate) responses: Vec<OpOutcome>,
 }
 
-impl TxnResponse {
+/// A [`ResponseOp`] that is empty unless it responds to a read.
+#[derive(Message)]
+pub(crate) struct OpOutcome {
+    #[prost(message, optional, tag = "1")]
+    pub(crate) range: Option<RangeResponse>,
+}
+
+impl TxnOutcome {
     /// The key's mod revision after a [`guarded`] write; 0 if the guard failed because the key does not exist.
     pub(crate) fn mod_revision(&self) -> i64 {
         if self.succeeded {
@@ -274,192 +168,6 @@ impl TxnResponse {
     }
 }
 
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct CompactionRequest {
-    #[prost(int64, tag = "1")]
-    pub(crate) revision: i64,
-    #[prost(bool, tag = "2")]
-    pub(crate) physical: bool,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct LeaseGrantRequest {
-    #[prost(int64, tag = "1")]
-    pub(crate) ttl_seconds: i64,
-    /// 0 lets the server choose.
-    #[prost(int64, tag = "2")]
-    pub(crate) id: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct LeaseGrantResponse {
-    #[prost(int64, tag = "2")]
-    pub(crate) id: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct LeaseRevokeRequest {
-    #[prost(int64, tag = "1")]
-    pub(crate) id: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct LeaseKeepAliveResponse {
-    #[prost(int64, tag = "3")]
-    pub(crate) ttl_seconds: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct StatusResponse {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) header: Option<ResponseHeader>,
-    #[prost(int64, tag = "3")]
-    pub(crate) db_size: i64,
-    #[prost(uint64, tag = "4")]
-    pub(crate) leader: u64,
-    #[prost(uint64, tag = "6")]
-    pub(crate) raft_term: u64,
-    #[prost(int64, tag = "9")]
-    pub(crate) db_size_in_use: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct GroupStatus {
-    #[prost(uint64, tag = "2")]
-    pub(crate) leader: u64,
-    #[prost(uint64, tag = "3")]
-    pub(crate) term: u64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct GroupListResponse {
-    #[prost(message, repeated, tag = "2")]
-    pub(crate) groups: Vec<GroupStatus>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct OwnedRange {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(crate) key: Bytes,
-    #[prost(uint32, tag = "3")]
-    pub(crate) group: u32,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct RangeListResponse {
-    #[prost(message, repeated, tag = "2")]
-    pub(crate) ranges: Vec<OwnedRange>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct RangeMoveRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(crate) key: Bytes,
-    #[prost(uint32, tag = "2")]
-    pub(crate) group: u32,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct RangePolicySetRequest {
-    #[prost(string, tag = "1")]
-    pub(crate) policy: String,
-}
-
-/// The moves stay encoded.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct SetListResponse {
-    #[prost(bytes = "bytes", repeated, tag = "3")]
-    pub(crate) moves: Vec<Bytes>,
-}
-
-/// `action` 0 lists the active alarms.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct AlarmRequest {
-    #[prost(int32, tag = "1")]
-    pub(crate) action: i32,
-    #[prost(uint64, tag = "2")]
-    pub(crate) member_id: u64,
-    #[prost(int32, tag = "3")]
-    pub(crate) alarm: i32,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct AlarmMember {
-    #[prost(uint64, tag = "1")]
-    pub(crate) member_id: u64,
-    #[prost(int32, tag = "2")]
-    pub(crate) alarm: i32,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct AlarmResponse {
-    #[prost(message, repeated, tag = "2")]
-    pub(crate) alarms: Vec<AlarmMember>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct WatchCreateRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(crate) key: Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(crate) range_end: Bytes,
-    #[prost(int64, tag = "3")]
-    pub(crate) start_revision: i64,
-    #[prost(int32, repeated, tag = "5")]
-    pub(crate) filters: Vec<i32>,
-    #[prost(bool, tag = "6")]
-    pub(crate) prev_kv: bool,
-}
-
-impl WatchCreateRequest {
-    /// A watcher of all keys from `start_revision` on.
-    pub(crate) fn all_keys(start_revision: i64) -> Self {
-        let everything = Bytes::from_static(b"\0");
-        let range_end = everything.clone();
-        WatchCreateRequest { key: everything, range_end, start_revision, ..Default::default() }
-    }
-
-    /// A watcher of the keys that begin with `prefix`, from `start_revision` on; 0 is what is yet to come.
-    pub(crate) fn prefix(prefix: &str, start_revision: i64) -> Self {
-        let (key, range_end) = (Bytes::copy_from_slice(prefix.as_bytes()), prefix_end(prefix.as_bytes()));
-        WatchCreateRequest { key, range_end, start_revision, ..Default::default() }
-    }
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct WatchProgressRequest {}
-
-/// A request on a watch stream; exactly one field is set.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct WatchRequest {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) create: Option<WatchCreateRequest>,
-    #[prost(message, optional, tag = "3")]
-    pub(crate) progress: Option<WatchProgressRequest>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Event {
-    #[prost(int32, tag = "1")]
-    pub(crate) kind: i32,
-    #[prost(message, optional, tag = "2")]
-    pub(crate) kv: Option<KeyValue>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct WatchResponse {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) header: Option<ResponseHeader>,
-    #[prost(int64, tag = "2")]
-    pub(crate) watch_id: i64,
-    #[prost(bool, tag = "3")]
-    pub(crate) created: bool,
-    #[prost(bool, tag = "4")]
-    pub(crate) canceled: bool,
-    #[prost(message, repeated, tag = "11")]
-    pub(crate) events: Vec<Event>,
-}
-
 /// The revision in a header; 0 if there is none.
 pub(crate) fn revision_of(header: &Option<ResponseHeader>) -> i64 {
     header.as_ref().map_or(0, |header| header.revision)
@@ -468,21 +176,19 @@ pub(crate) fn revision_of(header: &Option<ResponseHeader>) -> i64 {
 /// What all of kube-apiserver's writes are: `then` if the key's mod revision is `expected`, else read the key.
 pub(crate) fn guarded(key: Bytes, expected: i64, then: RequestOp) -> TxnRequest {
     TxnRequest {
-        compare: vec![Compare {
-            result: 0,
-            target: COMPARE_TARGET_MOD,
-            key: key.clone(),
-            mod_revision: Some(expected),
-            range_end: Bytes::new(),
-        }],
+        compare: vec![mod_revision_is(key.clone(), expected)],
         success: vec![then],
-        failure: vec![RequestOp::get(key)],
+        failure: vec![get_op(key)],
     }
 }
 
 /// The update that kube-apiserver writes: put if the key's mod revision is `expected`, else read the key.
 pub(crate) fn update_request(key: Bytes, value: Bytes, expected: i64) -> TxnRequest {
-    guarded(key.clone(), expected, RequestOp::put(PutRequest::new(key, value)))
+    guarded(key.clone(), expected, put_op(key, value, 0))
+}
+
+fn prefix_range(prefix: &str) -> (Bytes, Bytes) {
+    (Bytes::copy_from_slice(prefix.as_bytes()), prefix_end(prefix.as_bytes()))
 }
 
 #[cfg(test)]
@@ -491,14 +197,14 @@ mod tests {
 
     #[test]
     fn a_frame_is_prefix_and_message() {
-        let bytes = frame(&PutRequest::new(Bytes::from_static(b"a"), Bytes::from_static(b"xy")));
+        let bytes = frame(&put(Bytes::from_static(b"a"), Bytes::from_static(b"xy"), 0));
         assert_eq!(&bytes[..], b"\0\0\0\0\x07\x0a\x01a\x12\x02xy");
     }
 
     #[test]
     fn a_framer_uses_its_memory_again() {
         let mut framer = Framer::default();
-        let put = |byte: u8| PutRequest::new(Bytes::from_static(b"a"), vec![byte; 1024].into());
+        let put = |byte: u8| put(Bytes::from_static(b"a"), vec![byte; 1024].into(), 0);
         let first = framer.frame(&put(1));
         let second = framer.frame(&put(2));
         assert_ne!(first.as_ptr(), second.as_ptr(), "the first is still in use");

@@ -144,15 +144,16 @@ async fn write_history(
     watched: Watched,
     backlog: Backlog,
 ) -> Result<Vec<Rc<Watch>>, Failure> {
-    let quiet =
-        (0..backlog.clients).map(|client| WatchCreateRequest::prefix(&format!("{QUIET}{client}/"), 0));
-    let busy = WatchCreateRequest::prefix(BUSY, 0);
+    let quiet = (0..backlog.clients).map(|client| wire::watch_prefix(&format!("{QUIET}{client}/"), 0));
+    let busy = wire::watch_prefix(BUSY, 0);
     let requests = match watched {
         Watched::Key => {
             quiet.map(|prefix| WatchCreateRequest { range_end: Bytes::new(), ..prefix }).collect()
         }
         Watched::Prefix => quiet.collect(),
-        Watched::Deletes => vec![WatchCreateRequest { filters: vec![wire::FILTER_NO_PUT], ..busy }],
+        Watched::Deletes => {
+            vec![WatchCreateRequest { filters: vec![wire::FilterType::Noput as i32], ..busy }]
+        }
         Watched::All => vec![busy],
     };
     let mut watches =
@@ -211,7 +212,7 @@ async fn touch(
         let change = put(&mut connection, key.clone(), value).await?;
         missed.extend((watched != Watched::Deletes).then_some(change));
         if matches!(watched, Watched::Deletes | Watched::All) {
-            let delete = wire::DeleteRangeRequest { key: key.clone(), range_end: Bytes::new() };
+            let delete = wire::DeleteRangeRequest { key: key.clone(), ..Default::default() };
             let response: wire::DeleteRangeResponse = connection.call(path::DELETE_RANGE, &delete).await?;
             missed.push(Change { revision: wire::revision_of(&response.header), key, value: None });
         }
@@ -221,7 +222,7 @@ async fn touch(
 }
 
 async fn put(connection: &mut Connection, key: Bytes, value: Bytes) -> Result<Change, Failure> {
-    let request = wire::PutRequest::new(key, value);
+    let request = wire::put(key, value, 0);
     let response: wire::PutResponse = connection.call(path::PUT, &request).await?;
     Ok(Change { revision: wire::revision_of(&response.header), key: request.key, value: Some(request.value) })
 }
@@ -238,8 +239,9 @@ async fn receive(responses: &mut Answers, changes: &[Change]) -> Result<(), Fail
             timeout(LOST_AFTER, responses.next()).await.map_err(|_| failure("nothing", next))??;
         let response = response.filter(|it| !it.canceled).ok_or_else(|| failure("canceled", next))?;
         for event in response.events {
+            let is_put = event.r#type != wire::EventType::Delete as i32;
             let wire::KeyValue { key, mod_revision: revision, value, .. } = event.kv.unwrap_or_default();
-            let got = Change { revision, key, value: (event.kind != wire::EVENT_DELETE).then_some(value) };
+            let got = Change { revision, key, value: is_put.then_some(value) };
             let want = changes.next();
             if want != Some(&got) {
                 return Err(failure(&format!("another event: {:?} at {revision}", got.key), want));
@@ -304,9 +306,10 @@ mod tests {
         let put = |mod_revision, value: &'static str| {
             let kv =
                 wire::KeyValue { key: "k".into(), mod_revision, value: value.into(), ..Default::default() };
-            wire::Event { kind: 0, kv: Some(kv) }
+            wire::Event { kv: Some(kv), ..Default::default() }
         };
-        let (first, second) = (put(2, "v"), wire::Event { kind: wire::EVENT_DELETE, ..put(3, "") });
+        let (first, second) =
+            (put(2, "v"), wire::Event { r#type: wire::EventType::Delete as i32, ..put(3, "") });
         let changes = [(2, Some("v".into())), (3, None)].map(|(revision, value)| Change {
             revision,
             key: "k".into(),

@@ -172,7 +172,7 @@ impl Storm {
 
 /// Deletes the storm's keys, compacts, and waits until no alarm is active.
 async fn clean_up(side: Side, members: &Members, endpoint: &Endpoint) -> Result<(), Failure> {
-    let delete = wire::DeleteRangeRequest::prefix(CONFIG_MAPS);
+    let delete = wire::delete_prefix(CONFIG_MAPS);
     retry("deleting the storm's keys", async || endpoint.call::<()>(path::DELETE_RANGE, &delete).await)
         .await?;
     let compact = async || {
@@ -197,7 +197,8 @@ async fn clean_up(side: Side, members: &Members, endpoint: &Endpoint) -> Result<
         }
         let disarm = async || {
             for wire::AlarmMember { member_id, alarm } in alarms(endpoint).await? {
-                let request = wire::AlarmRequest { action: wire::ALARM_DEACTIVATE, member_id, alarm };
+                let request =
+                    wire::AlarmRequest { action: wire::AlarmAction::Deactivate as i32, member_id, alarm };
                 endpoint.call::<()>(path::ALARM, &request).await?;
             }
             Ok(())

@@ -98,7 +98,7 @@ impl Callers {
         let Some(answer) = self.call(kind, true, object.resource.place(), path::TXN, request).await else {
             return false;
         };
-        let Some(answer) = self.decoded::<wire::TxnResponse>(kind, answer) else { return false };
+        let Some(answer) = self.decoded::<wire::TxnOutcome>(kind, answer) else { return false };
         self.head.set(self.head.get().max(wire::revision_of(&answer.header)));
         object.revision.set(answer.mod_revision());
         add(&self.tally.conflicts, u64::from(!answer.succeeded));
@@ -110,8 +110,7 @@ impl Callers {
         let value = self.contents.next(object, &mut self.random.borrow_mut());
         let value = stamped(&value, self.seen.nanos());
         let bytes = object.key.len() + value.len();
-        let put = wire::PutRequest { key: object.key.clone(), value, lease };
-        let done = self.write(kind, object, expected, RequestOp::put(put)).await;
+        let done = self.write(kind, object, expected, wire::put_op(object.key.clone(), value, lease)).await;
         if done {
             if object.key.starts_with(REGISTRY.as_bytes()) {
                 add(&self.tally.puts, 1);
@@ -123,7 +122,7 @@ impl Callers {
 
     /// Deletes an object; `expected` is the revision sent.
     pub(crate) async fn delete(&self, kind: &'static str, object: &Object, expected: i64) -> bool {
-        self.write(kind, object, expected, RequestOp::delete(object.key.clone())).await
+        self.write(kind, object, expected, wire::delete_op(object.key.clone())).await
     }
 
     /// Reads a key as kube-apiserver does.
@@ -140,7 +139,7 @@ impl Callers {
     /// Grants a lease; `None` if that failed.
     pub(crate) async fn grant(&self, resource: Resource, ttl_seconds: i64) -> Option<i64> {
         const KIND: &str = "lease grant";
-        let request = frame(&wire::LeaseGrantRequest { id: 0, ttl_seconds });
+        let request = frame(&wire::LeaseGrantRequest { id: 0, ttl: ttl_seconds });
         let answer = self.call(KIND, true, resource.place(), path::LEASE_GRANT, request).await?;
         Some(self.decoded::<wire::LeaseGrantResponse>(KIND, answer)?.id)
     }
@@ -154,7 +153,7 @@ impl Callers {
     /// Lists a resource as kube-apiserver's consistency check does: RangeStreams of 10,000 rows at one
     /// revision.
     pub(crate) async fn list(&self, kind: &'static str, mut connection: Connection, place: usize) {
-        let mut request = RangeRequest { limit: LIST_ROWS, ..RangeRequest::prefix(&self.prefixes[place]) };
+        let mut request = RangeRequest { limit: LIST_ROWS, ..wire::get_prefix(&self.prefixes[place]) };
         let begun = clock::now();
         loop {
             match self.stream(&mut connection, &request).await {

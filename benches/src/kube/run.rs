@@ -16,7 +16,7 @@ use super::rates::{Action, Arrivals, CUSTOM_ONE_IN, Cluster, EVENTS_BY_POD, OTHE
 use super::report::Report;
 use super::stretch::Stretches;
 use super::tally::{API_SERVER_START, Tally};
-use crate::client::wire::{self, PutRequest, RequestOp, TxnRequest, frame, path};
+use crate::client::wire::{self, TxnRequest, frame, path};
 use crate::client::{Connection, Endpoint, Failure};
 use crate::clock;
 use crate::load::payload::slot_random;
@@ -137,11 +137,11 @@ async fn write(
                     let value = stamped(&contents.next(object, &mut random), 0);
                     bytes += (object.key.len() + value.len()) as u64;
                     let lease = if object.resource == Resource::Events { event_lease } else { 0 };
-                    RequestOp::put(PutRequest { key: object.key.clone(), value, lease })
+                    wire::put_op(object.key.clone(), value, lease)
                 };
                 let success = batch.iter().map(put).collect();
                 let request = TxnRequest { success, ..TxnRequest::default() };
-                let response: wire::TxnResponse = connection.call(path::TXN, &request).await?;
+                let response: wire::TxnOutcome = connection.call(path::TXN, &request).await?;
                 let revision = wire::revision_of(&response.header);
                 batch.iter().for_each(|object| object.revision.set(revision));
             }
@@ -178,9 +178,9 @@ impl Filled {
         let contents = Rc::new(Contents::new(options.content, options.seed));
         let begun = clock::now();
         let mut connection = Connection::open(&options.endpoint).await?;
-        connection.unary(path::DELETE_RANGE, frame(&wire::DeleteRangeRequest::prefix(REGISTRY))).await?;
-        let grant = wire::LeaseGrantRequest { id: 0, ttl_seconds: options.cluster.event_ttl_seconds.into() };
-        let wire::LeaseGrantResponse { id: lease } = connection.call(path::LEASE_GRANT, &grant).await?;
+        connection.unary(path::DELETE_RANGE, frame(&wire::delete_prefix(REGISTRY))).await?;
+        let grant = wire::LeaseGrantRequest { id: 0, ttl: options.cluster.event_ttl_seconds.into() };
+        let wire::LeaseGrantResponse { id: lease, .. } = connection.call(path::LEASE_GRANT, &grant).await?;
 
         let (mut first, mut rest) = (Vec::new(), Vec::new());
         for objects in &objects {

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
 use crate::client::Failure;
-use crate::client::wire::RangeRequest;
+use crate::client::wire::{self, RangeRequest};
 use crate::values::{Content, Generator, Kind, POD_VERSIONS};
 
 /// Bytes of the buffer that values are cut from; small enough to stay in a core's cache.
@@ -45,7 +45,7 @@ impl Keys {
 
     /// A read of all keys with the prefix.
     pub(crate) fn range(&self) -> RangeRequest {
-        RangeRequest::prefix(&self.prefix)
+        wire::get_prefix(&self.prefix)
     }
 
     /// The index of a key, if it is one of these.

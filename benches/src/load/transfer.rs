@@ -12,7 +12,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use super::work::Work;
-use crate::client::wire::{self, Compare, PutRequest, RequestOp, TxnRequest, TxnResponse, path};
+use crate::client::wire::{self, Compare, RequestOp, TxnOutcome, TxnRequest, path};
 use crate::client::{Connection, Failure};
 use crate::clock;
 
@@ -73,7 +73,7 @@ pub(crate) async fn open_accounts(connection: &mut Connection, accounts: u32) ->
 /// # Errors
 /// If they have not, or the request fails.
 pub(crate) async fn check_sum(connection: &mut Connection, accounts: u32) -> Result<(), Failure> {
-    let all: wire::RangeResponse = connection.call(path::RANGE, &wire::RangeRequest::prefix(PREFIX)).await?;
+    let all: wire::RangeResponse = connection.call(path::RANGE, &wire::get_prefix(PREFIX)).await?;
     let sum = all.kvs.iter().map(balance).sum::<Result<i64, _>>()?;
     let want = OPENING_BALANCE * i64::from(accounts);
     if sum == want {
@@ -85,17 +85,12 @@ pub(crate) async fn check_sum(connection: &mut Connection, accounts: u32) -> Res
 
 /// Moves 1 from the first key to the second, if all `keys` stay unchanged. Returns whether it committed.
 async fn attempt(connection: &mut Connection, keys: &[Bytes]) -> Result<bool, Failure> {
-    let read = txn(connection, Vec::new(), keys.iter().cloned().map(RequestOp::get).collect()).await?;
+    let read = txn(connection, Vec::new(), keys.iter().cloned().map(wire::get_op).collect()).await?;
     let pairs: Vec<_> = read.responses.into_iter().filter_map(|response| response.range?.kvs.pop()).collect();
     if pairs.len() != keys.len() {
         return Err(Failure::Transport("an account is missing".to_owned()));
     }
-    let unchanged = |pair: &wire::KeyValue| Compare {
-        target: wire::COMPARE_TARGET_MOD,
-        key: pair.key.clone(),
-        mod_revision: Some(pair.mod_revision),
-        ..Compare::default()
-    };
+    let unchanged = |pair: &wire::KeyValue| wire::mod_revision_is(pair.key.clone(), pair.mod_revision);
     let puts =
         vec![put(keys[0].clone(), balance(&pairs[0])? - 1), put(keys[1].clone(), balance(&pairs[1])? + 1)];
     Ok(txn(connection, pairs.iter().map(unchanged).collect(), puts).await?.succeeded)
@@ -105,7 +100,7 @@ async fn txn(
     connection: &mut Connection,
     compare: Vec<Compare>,
     success: Vec<RequestOp>,
-) -> Result<TxnResponse, Failure> {
+) -> Result<TxnOutcome, Failure> {
     let request = TxnRequest { compare, success, failure: Vec::new() };
     connection.call(path::TXN, &request).await
 }
@@ -115,7 +110,7 @@ fn account(index: u32) -> Bytes {
 }
 
 fn put(key: Bytes, balance: i64) -> RequestOp {
-    RequestOp::put(PutRequest::new(key, balance.to_string().into()))
+    wire::put_op(key, balance.to_string().into(), 0)
 }
 
 fn balance(pair: &wire::KeyValue) -> Result<i64, Failure> {

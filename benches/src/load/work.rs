@@ -50,7 +50,7 @@ impl Work for Put {
     async fn call(&mut self, connection: &mut Connection) -> Result<u64, Failure> {
         let index = self.random.random_range(0..self.keys.count);
         let (key, value) = (self.keys.key(index), self.values.of_key(index, &mut self.random));
-        let request = wire::PutRequest { key, value, lease: self.lease };
+        let request = wire::put(key, value, self.lease);
         let answer = connection.unary(path::PUT, self.framer.frame(&request)).await?;
         Ok(answer.len() as u64)
     }
@@ -114,7 +114,7 @@ impl Work for Update {
         let request = wire::update_request(self.known.keys.key(index), value, expected);
         let answer = connection.unary(path::TXN, self.framer.frame(&request)).await?;
         let bytes = answer.len() as u64;
-        let answer = wire::TxnResponse::decode(answer)?;
+        let answer = wire::TxnOutcome::decode(answer)?;
         self.known.learn(at, answer.mod_revision(), !answer.succeeded);
         Ok(bytes)
     }
@@ -250,7 +250,7 @@ impl Work for Fill {
         let mut put = |place| {
             let index = if self.is_scattered { self.keys.scattered(place) } else { place };
             let value = self.values.of_key(index, &mut self.random);
-            wire::RequestOp::put(wire::PutRequest { key: self.keys.key(index), value, lease: self.lease })
+            wire::put_op(self.keys.key(index), value, self.lease)
         };
         let success = (from..to).map(&mut put).collect();
         let request = wire::TxnRequest { compare: Vec::new(), success, failure: Vec::new() };

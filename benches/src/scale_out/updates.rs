@@ -78,7 +78,7 @@ pub(super) async fn put_all(
     values: &Values,
     random: &mut StdRng,
 ) -> Result<(), Failure> {
-    let put = |index| wire::RequestOp::put(wire::PutRequest::new(keys.key(index), values.pick(random)));
+    let put = |index| wire::put_op(keys.key(index), values.pick(random), 0);
     let request = wire::TxnRequest { success: indexes.map(put).collect(), ..Default::default() };
     connection.unary(path::TXN, frame(&request)).await.map(drop)
 }

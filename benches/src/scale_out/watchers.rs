@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use crate::client::fields::watch_answer;
 use crate::client::stream::{self, Answers};
-use crate::client::wire::WatchCreateRequest;
+use crate::client::wire;
 use crate::client::{Connection, Endpoint, Failure, head_revision};
 
 /// There is one watcher for each API server of a usual control plane.
@@ -28,7 +28,7 @@ impl Watchers {
     pub(super) async fn start(endpoints: impl Iterator<Item = Endpoint>) -> Result<Watchers, Failure> {
         let (mut received, mut tasks) = (Vec::new(), JoinSet::new());
         for endpoint in endpoints {
-            let request = WatchCreateRequest::all_keys(head_revision(&endpoint).await? + 1);
+            let request = wire::watch_all(head_revision(&endpoint).await? + 1);
             let (requests, responses) =
                 stream::watch(&mut Connection::open(&endpoint).await?, request).await?;
             let events = Rc::new(Cell::new(0));

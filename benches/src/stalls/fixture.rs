@@ -12,8 +12,8 @@ use prost::Message;
 use tokio::task::JoinSet;
 
 use crate::cli::{StallsArgs, Topology};
-use crate::client::wire::{self, GroupStatus, OwnedRange, RequestOp, frame, path};
-use crate::client::{Connection, Failure, stream};
+use crate::client::wire::{self, OwnedRange, frame, path};
+use crate::client::{Connection, Failure, Leadership, stream};
 use crate::load::payload::Keys;
 use crate::scale_out::cluster::{Cluster, boundaries};
 
@@ -67,7 +67,8 @@ impl Fixture {
         let mut fixture =
             Fixture { cluster, members, probe_keys: Vec::new(), parts: Vec::new(), revision: 0 };
         fixture.settle().await?;
-        let pause = wire::RangePolicySetRequest { policy: r#"{"paused":true}"#.to_owned() };
+        let pause =
+            wire::RangePolicySetRequest { policy: r#"{"paused":true}"#.to_owned(), ..Default::default() };
         fixture.call::<()>(path::RANGE_POLICY_SET, &pause).await?;
 
         let ranges = fixture.ranges().await?;
@@ -98,11 +99,11 @@ impl Fixture {
     }
 
     /// Every group, as reported by the member that knows its highest term.
-    pub(super) async fn groups(&self) -> Result<Vec<GroupStatus>, Failure> {
-        let mut newest: Vec<GroupStatus> = Vec::new();
+    pub(super) async fn groups(&self) -> Result<Vec<Leadership>, Failure> {
+        let mut newest: Vec<Leadership> = Vec::new();
         for member in &self.members {
-            let wire::GroupListResponse { groups } = member.clone().call(path::GROUP_LIST, &()).await?;
-            newest.resize(newest.len().max(groups.len()), GroupStatus::default());
+            let groups = member.clone().leaderships().await?;
+            newest.resize(newest.len().max(groups.len()), Leadership::default());
             for (newest, group) in newest.iter_mut().zip(groups) {
                 if group.term > newest.term {
                     *newest = group;
@@ -114,18 +115,18 @@ impl Fixture {
 
     /// Renews [`LEASE`], and fails if it has expired.
     pub(super) async fn renew(&self) -> Result<(), Failure> {
-        // A keepalive request has the same field as a revocation.
-        let (mut member, request) = (self.members[0].clone(), frame(&wire::LeaseRevokeRequest { id: LEASE }));
+        let (mut member, request) =
+            (self.members[0].clone(), frame(&wire::LeaseKeepAliveRequest { id: LEASE }));
         let response =
             stream::answers(&mut member, path::LEASE_KEEP_ALIVE, request).await?.next_bytes().await?;
-        match wire::LeaseKeepAliveResponse::decode(response.unwrap_or_default())?.ttl_seconds {
+        match wire::LeaseKeepAliveResponse::decode(response.unwrap_or_default())?.ttl {
             1.. => Ok(()),
             _ => Err(Failure::Transport("the lease expired before the measurement".to_owned())),
         }
     }
 
     async fn load_with_lease(&self, ttl: Duration) -> Result<i64, Failure> {
-        let grant = wire::LeaseGrantRequest { ttl_seconds: ttl.as_secs() as i64, id: LEASE };
+        let grant = wire::LeaseGrantRequest { ttl: ttl.as_secs() as i64, id: LEASE };
         self.call::<()>(path::LEASE_GRANT, &grant).await?;
         let mut loading = std::pin::pin!(self.load(LEASE));
         loop {
@@ -142,14 +143,12 @@ impl Fixture {
         for part in 0..parts {
             let (member, keys) = (self.members[0].clone(), self.cluster.keys.clone());
             writers.spawn_local(async move {
-                let put = |index| {
-                    RequestOp::put(wire::PutRequest { key: keys.key(index), value: "v".into(), lease })
-                };
+                let put = |index| wire::put_op(keys.key(index), "v".into(), lease);
                 let (end, mut revision) = (keys.count * (part + 1) / parts, 0);
                 for first in (keys.count * part / parts..end).step_by(TXN_KEYS as usize) {
                     let success = (first..end.min(first + TXN_KEYS)).map(put).collect();
                     let txn = wire::TxnRequest { success, ..Default::default() };
-                    let response: wire::TxnResponse = member.clone().call(path::TXN, &txn).await?;
+                    let response: wire::TxnOutcome = member.clone().call(path::TXN, &txn).await?;
                     revision = wire::revision_of(&response.header);
                 }
                 Ok::<_, Failure>(revision)

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::fixture::{Fixture, LEASE, PREFIX};
 use crate::cli::Operation;
 use crate::client::Failure;
-use crate::client::wire::{self, RequestOp, path};
+use crate::client::wire::{self, path};
 use crate::clock;
 
 const EXPIRY_TTL: Duration = Duration::from_secs(8);
@@ -40,7 +40,7 @@ pub(super) async fn run(fixture: &Fixture, operation: Operation, start: &mut Ins
             Ok(())
         }
         Operation::Deletion => {
-            let request = wire::DeleteRangeRequest::prefix(PREFIX);
+            let request = wire::delete_prefix(PREFIX);
             let wire::DeleteRangeResponse { deleted, .. } =
                 fixture.call(path::DELETE_RANGE, &request).await?;
             ensure(
@@ -91,22 +91,18 @@ pub(super) async fn verify(fixture: &Fixture, operation: Operation) -> Result<()
 /// Compares all keys with the closest bound that must give the `expected` result.
 async fn compare(fixture: &Fixture, operation: Operation, expected: bool) -> Result<(), Failure> {
     let (target, success) = if operation == Operation::Guard {
-        (
-            wire::COMPARE_TARGET_LAST_CHANGE,
-            vec![RequestOp::put(wire::PutRequest::new("/a".into(), "v".into()))],
-        )
+        (wire::COMPARE_TARGET_LAST_CHANGE, vec![wire::put_op("/a".into(), "v".into(), 0)])
     } else {
-        (wire::COMPARE_TARGET_MOD, Vec::new())
+        (wire::CompareTarget::Mod as i32, Vec::new())
     };
     let compare = vec![wire::Compare {
-        result: wire::COMPARE_LESS,
+        result: wire::CompareResult::Less as i32,
         target,
-        key: PREFIX.into(),
         range_end: wire::prefix_end(PREFIX.as_bytes()),
-        mod_revision: Some(fixture.revision + i64::from(expected)),
+        ..wire::mod_revision_is(PREFIX.into(), fixture.revision + i64::from(expected))
     }];
     let txn = wire::TxnRequest { compare, success, failure: Vec::new() };
-    let wire::TxnResponse { succeeded, .. } = fixture.call(path::TXN, &txn).await?;
+    let wire::TxnOutcome { succeeded, .. } = fixture.call(path::TXN, &txn).await?;
     ensure(succeeded == expected, format!("the comparison is {succeeded}, but must be {expected}"))
 }
 

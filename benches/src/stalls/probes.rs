@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
-use crate::client::wire::{PutRequest, frame, path};
+use crate::client::wire::{self, frame, path};
 use crate::client::{Connection, Failure};
 use crate::clock;
 
@@ -36,7 +36,7 @@ impl Probes {
         for (member, connection) in (1..).zip(members) {
             for (group, key) in keys.iter().cloned() {
                 let (mut connection, is_stopped) = (connection.clone(), Rc::clone(&probes.is_stopped));
-                let request = frame(&PutRequest::new(key, "v".into()));
+                let request = frame(&wire::put(key, "v".into(), 0));
                 probes.callers.spawn_local(async move {
                     let (mut duration, mut outcome) = (Duration::ZERO, Ok(()));
                     while !is_stopped.get() {

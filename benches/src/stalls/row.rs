@@ -4,8 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::probes::Wait;
-use crate::client::Failure;
-use crate::client::wire::GroupStatus;
+use crate::client::{Failure, Leadership};
 
 pub(super) const HEADER: &str = "\
 | Cluster | Operation | Duration, s | Longest put, s | Where | Elections | Result |
@@ -52,7 +51,7 @@ impl fmt::Display for Row {
 }
 
 /// The groups whose term differs between two lists of all groups.
-pub(super) fn elections(before: &[GroupStatus], after: &[GroupStatus]) -> Vec<usize> {
+pub(super) fn elections(before: &[Leadership], after: &[Leadership]) -> Vec<usize> {
     let pairs = before.iter().zip(after).enumerate();
     pairs.filter(|(_, (before, after))| before.term != after.term).map(|(group, _)| group).collect()
 }
@@ -63,7 +62,7 @@ mod tests {
 
     #[test]
     fn an_election_fails_a_row_even_if_the_leader_stays() {
-        let groups = |terms: [u64; 2]| terms.map(|term| GroupStatus { leader: 7, term });
+        let groups = |terms: [u64; 2]| terms.map(|term| Leadership { leader: 7, term });
         for (terms, is_clean, cell) in [([1, 1], true, "none"), ([1, 2], false, "group 1")] {
             let row = Row {
                 duration: Some(Duration::from_secs(3)),

@@ -14,7 +14,7 @@ use hdrhistogram::Histogram;
 use super::stamp::sent_nanos;
 use crate::client::fields::watch_answer;
 use crate::client::stream::{Answers, Requests, watch};
-use crate::client::wire::WatchCreateRequest;
+use crate::client::wire::{self, WatchCreateRequest};
 use crate::client::{Connection, Endpoint, Failure};
 use crate::clock;
 use crate::load::driver::latencies;
@@ -142,7 +142,7 @@ impl Shape {
 
     fn create(&self, watcher: usize) -> WatchCreateRequest {
         let prefix = &self.prefixes[watcher % self.prefixes.len()];
-        WatchCreateRequest { prev_kv: self.prev_kv, ..WatchCreateRequest::prefix(prefix, 0) }
+        WatchCreateRequest { prev_kv: self.prev_kv, ..wire::watch_prefix(prefix, 0) }
     }
 }
 
@@ -236,7 +236,6 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::client::wire;
     use crate::watch::stamp::stamped;
 
     #[test]
@@ -264,7 +263,7 @@ mod tests {
         let seen = Seen::new(1);
         let event = |value: &[u8]| {
             let kv = wire::KeyValue { value: bytes::Bytes::copy_from_slice(value), ..Default::default() };
-            wire::Event { kind: 0, kv: Some(kv) }
+            wire::Event { kv: Some(kv), ..Default::default() }
         };
         let take = |answer: wire::WatchResponse| seen.take(0, &answer.encode_to_vec()).expect("a message");
         take(wire::WatchResponse { created: true, ..Default::default() });

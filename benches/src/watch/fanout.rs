@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use super::crowd::{Crowd, Seen, Shape};
 use super::report::Report;
 use super::stamp::stamped;
-use crate::client::wire::{Framer, PutRequest, path};
+use crate::client::wire::{self, Framer, path};
 use crate::client::{Connection, Failure};
 use crate::clock;
 use crate::load::driver::{self, Plan};
@@ -40,7 +40,7 @@ impl Work for StampedPut {
         let index = self.random.random_range(0..keys.count);
         let key = keys.key(index);
         let value = stamped(&self.values.of_key(index, &mut self.random), self.seen.nanos());
-        let answer = connection.unary(path::PUT, self.framer.frame(&PutRequest::new(key, value))).await?;
+        let answer = connection.unary(path::PUT, self.framer.frame(&wire::put(key, value, 0))).await?;
         self.written.borrow_mut()[prefix] += 1;
         Ok(answer.len() as u64)
     }

@@ -64,7 +64,7 @@ async fn call(
     while let Some(request) = message(&mut body, &mut received).await {
         if watch {
             let request = wire::WatchRequest::decode(request).expect("a watch request");
-            if request.create.is_some() {
+            if matches!(request.request_union, Some(wire::RequestUnion::CreateRequest(_))) {
                 store.watchers.borrow_mut().push(Rc::clone(&sender));
                 send(&wire::WatchResponse { created: true, ..Default::default() });
             } else if !faults.silent {
@@ -78,7 +78,7 @@ async fn call(
         let every = |period: Option<u64>| period.is_some_and(|period| number.is_multiple_of(period));
         let times = if every(faults.lose_every) { 0 } else { 1 + usize::from(every(faults.double_every)) };
         let kv = wire::KeyValue { key: put.key, value: put.value, ..Default::default() };
-        let events = vec![wire::Event { kind: 0, kv: Some(kv) }; times];
+        let events = vec![wire::Event { kv: Some(kv), ..Default::default() }; times];
         let answer = wire::WatchResponse { events, ..Default::default() };
         for watcher in store.watchers.borrow().iter() {
             let _ = watcher.borrow_mut().send_data(frame(&answer), false);

@@ -22,7 +22,7 @@ use super::samples::{Side, Spread};
 use super::storm::PODS;
 use super::trial;
 use crate::client::fields::range_answer;
-use crate::client::wire::{CompactionRequest, PutRequest, RangeRequest, frame, path};
+use crate::client::wire::{self, CompactionRequest, RangeRequest, frame, path};
 use crate::client::{Connection, Endpoint, Failure, head_revision};
 use crate::clock;
 use crate::load::driver::latencies;
@@ -115,7 +115,7 @@ async fn fill(endpoint: &Endpoint) -> Result<(), Failure> {
                 let Some(key) = keys.borrow_mut().pop() else { return Ok::<_, Failure>(()) };
                 let mut value = vec![0; VALUE_BYTES];
                 random.fill_bytes(&mut value);
-                let put = PutRequest { key: format!("{PODS}{key:05}").into(), value: value.into(), lease: 0 };
+                let put = wire::put(format!("{PODS}{key:05}").into(), value.into(), 0);
                 connection.unary(path::PUT, frame(&put)).await?;
             }
         });
@@ -128,7 +128,7 @@ async fn fill(endpoint: &Endpoint) -> Result<(), Failure> {
 /// Lists all keys, and returns the seconds that it took.
 async fn list(endpoint: &Endpoint, limit: i64) -> Result<f64, Failure> {
     let (mut connection, started, mut rows) = (Connection::open(endpoint).await?, clock::now(), 0);
-    let mut request = RangeRequest { limit, ..RangeRequest::prefix(PODS) };
+    let mut request = RangeRequest { limit, ..wire::get_prefix(PODS) };
     loop {
         let response = connection.unary(path::RANGE, frame(&request)).await?;
         let page = range_answer(&response)?;
@@ -149,7 +149,7 @@ async fn heartbeats(endpoint: &Endpoint, is_done: &Cell<bool>) -> Result<Latency
     let (mut connection, mut histogram) = (Connection::open(endpoint).await?, latencies());
     while !is_done.get() {
         let key = format!("/registry/leases/kube-node-lease/{}", histogram.len()).into();
-        let put = PutRequest { key, value: Bytes::from_static(&[1; 500]), lease: 0 };
+        let put = wire::put(key, Bytes::from_static(&[1; 500]), 0);
         let sent = clock::now();
         connection.unary(path::PUT, frame(&put)).await?;
         histogram.saturating_record(clock::nanos_between(sent, clock::now()));

@@ -8,8 +8,7 @@ use super::Contender;
 use super::sample::Setup;
 use super::threads::Threads;
 use crate::cli::CoresArgs;
-use crate::client::wire::{GroupListResponse, GroupStatus, path};
-use crate::client::{Connection, Endpoint, Failure};
+use crate::client::{Connection, Endpoint, Failure, Leadership};
 use crate::compare::conditions::Conditions;
 use crate::compare::members::{Members, READY_TIMEOUT, Scratch, endpoint, wait_for};
 use crate::compare::runner::{self, Options};
@@ -122,13 +121,13 @@ impl Cluster {
             let status = connection.status().await?;
             ids.push(status.header.map(|header| header.member_id));
             views.push(match self.side {
-                Side::Etcd => vec![GroupStatus { leader: status.leader, term: status.raft_term }],
-                Side::Keelson => connection.call::<GroupListResponse>(path::GROUP_LIST, &()).await?.groups,
+                Side::Etcd => vec![Leadership { leader: status.leader, term: status.raft_term }],
+                Side::Keelson => connection.leaderships().await?,
             });
         }
         views.dedup();
         let [groups] = &views[..] else { return Ok(Vec::new()) };
-        let leader = |group: &GroupStatus| {
+        let leader = |group: &Leadership| {
             Some(Leader { member: ids.iter().position(|id| *id == Some(group.leader))?, term: group.term })
         };
         Ok(groups.iter().map(leader).collect::<Option<_>>().unwrap_or_default())

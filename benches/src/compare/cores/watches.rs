@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use crate::client::fields::{Field, Fields};
 use crate::client::stream::{self, Answers};
-use crate::client::wire::WatchCreateRequest;
+use crate::client::wire::{self, WatchCreateRequest};
 use crate::client::{Connection, Failure};
 use crate::clock;
 use crate::compare::members::TIMEOUT;
@@ -29,7 +29,7 @@ impl Watches {
     pub(super) async fn open(connections: &[Connection], prefix: &str) -> Result<Watches, Failure> {
         let mut watches = Watches::default();
         for connection in connections {
-            let create = WatchCreateRequest { prev_kv: true, ..WatchCreateRequest::prefix(prefix, 0) };
+            let create = WatchCreateRequest { prev_kv: true, ..wire::watch_prefix(prefix, 0) };
             let (requests, mut responses) = stream::watch(&mut connection.clone(), create).await?;
             if !responses.next().await?.is_some_and(|response| response.created && !response.canceled) {
                 return Err(broken("was not created"));
