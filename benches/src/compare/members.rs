@@ -2,6 +2,7 @@
 //!
 //! Loads go to the leader, of either side, or to all members starting with the leader.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -23,14 +24,16 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The members of a cluster, as its clients see them. Dropping it kills them.
 pub(crate) struct Members {
-    pub(crate) cluster: Cluster,
+    cluster: Cluster,
+    /// Their data, if it is temporary. It is dropped after `cluster`, once no member writes to it.
+    _scratch: Option<Scratch>,
     is_secure: bool,
     /// Whether loads go to all members.
     spreads_load: bool,
 }
 
 /// A directory that is removed on drop.
-pub(crate) struct Scratch(pub(crate) PathBuf);
+struct Scratch(PathBuf);
 
 impl Drop for Scratch {
     fn drop(&mut self) {
@@ -50,7 +53,7 @@ fn loopback(ports: &[u16], is_secure: bool) -> Endpoint {
 }
 
 /// The member with this client port, and its data below `directory`. It listens for peers at the next port.
-pub(crate) fn member_at(port: u16, directory: &Path) -> Member {
+fn member_at(port: u16, directory: &Path) -> Member {
     let name = format!("at-{port}");
     Member::new(&name, directory.join(&name), port, port + 1)
 }
@@ -129,14 +132,55 @@ impl Members {
     /// # Errors
     /// [`Failure::Usage`] if a port is taken or the binary does not run, [`Failure::Transport`] with the end
     /// of its log if a member exits or takes longer than `timeout`.
-    pub(crate) async fn launch(launch: Launch, timeout: Duration) -> Result<Members, Failure> {
+    pub(super) async fn launch(launch: Launch, timeout: Duration) -> Result<Members, Failure> {
         let is_secure = launch.members.iter().any(|(member, _)| member.client_scheme == "https");
         let cluster = launch.start().map_err(Failure::usage)?;
-        let mut members = Members { cluster, is_secure, spreads_load: false };
+        let mut members = Members { cluster, _scratch: None, is_secure, spreads_load: false };
         for n in 0..members.cluster.processes.len() {
             members.ready(n, timeout).await?;
         }
         Ok(members)
+    }
+
+    /// As [`Members::launch`], and removes the directory `data` on failure or drop.
+    pub(super) async fn launch_temporary(
+        launch: Launch,
+        data: PathBuf,
+        timeout: Duration,
+    ) -> Result<Members, Failure> {
+        let scratch = Scratch(data);
+        let members = Members::launch(launch, timeout).await?;
+        Ok(Members { _scratch: Some(scratch), ..members })
+    }
+
+    /// Starts `count` members of Keelson in a temporary directory below `parent`, and waits until each serves.
+    /// Each takes two ports, from `first_port` on.
+    pub(crate) async fn start_keelson(
+        keelson: &Path,
+        parent: &Path,
+        first_port: u16,
+        count: usize,
+        quota_mib: u64,
+        flags: &[String],
+    ) -> Result<Members, Failure> {
+        let directory = parent.join(format!("run-{}", std::process::id()));
+        fs::create_dir_all(parent)
+            .and_then(|()| fs::create_dir(&directory))
+            .map_err(|error| Failure::Usage(format!("cannot create `{}`: {error}", directory.display())))?;
+        let defaults = [format!("--quota-backend-bytes={}", quota_mib << 20), "--log-level=warn".to_owned()];
+        let member = |port| (member_at(port, &directory), [&defaults[..], flags].concat());
+        let launch = Launch {
+            program: vec![keelson.display().to_string()],
+            members: (first_port..).step_by(2).take(count).map(member).collect(),
+            logs: directory.clone(),
+            sync_delay: Duration::ZERO,
+        };
+        Members::launch_temporary(launch, directory, TIMEOUT).await
+    }
+
+    /// Member `n`, counted from 0.
+    pub(crate) fn nth(&self, n: usize) -> Endpoint {
+        self.endpoint(self.ports().nth(n).expect("a member"))
     }
 
     /// The member with this client port.
@@ -147,6 +191,18 @@ impl Members {
     /// An endpoint whose connections go to the members in turn.
     pub(crate) fn all(&self) -> Endpoint {
         loopback(&Vec::from_iter(self.ports()), self.is_secure)
+    }
+
+    /// One connection to each member.
+    pub(crate) async fn connect(&self) -> Result<Vec<Connection>, Failure> {
+        self.all().connect(self.ports().count()).await
+    }
+
+    /// Prints the end of each member's log to stderr.
+    pub(crate) fn print_log_ends(&self) {
+        for (number, process) in (1..).zip(&self.cluster.processes) {
+            eprintln!("log of member {number}: {}", process.log_end());
+        }
     }
 
     /// Where loads go.
@@ -210,7 +266,7 @@ impl Members {
     }
 
     async fn ready(&mut self, n: usize, timeout: Duration) -> Result<(), Failure> {
-        let endpoint = self.endpoint(self.ports().nth(n).expect("a member"));
+        let endpoint = self.nth(n);
         self.cluster.processes[n].ready(timeout, async || head_revision(&endpoint).await).await?;
         Ok(())
     }

@@ -48,6 +48,12 @@ impl Keys {
         wire::get_prefix(&self.prefix)
     }
 
+    /// The keys that divide these into equal parts, for `--raft-boundaries`.
+    pub(crate) fn boundaries(&self, parts: usize) -> Vec<String> {
+        let first_key = |part| self.key(self.count * part / parts as u64).escape_ascii().to_string();
+        (1..parts as u64).map(first_key).collect()
+    }
+
     /// The index of a key, if it is one of these.
     pub(crate) fn index(&self, key: &[u8]) -> Option<usize> {
         let digits = key.strip_prefix(self.prefix.as_bytes()).filter(|digits| digits.len() == self.digits)?;

@@ -20,7 +20,7 @@ pub(super) async fn run(args: &ScaleOutArgs, keelson: &Path, shape: Shape) -> Re
     let txns_per_set = 2 * (args.quota_mib << 20) / row_bytes / TXN_KEYS;
     let cluster =
         Cluster::start(args, keelson, shape, txns_per_set * sets * TXN_KEYS, args.quota_mib).await?;
-    let (connections, values) = (cluster.connect().await?, Values::new(VALUE_BYTES, 1));
+    let (connections, values) = (cluster.members.connect().await?, Values::new(VALUE_BYTES, 1));
     let mut written = 0;
     // One transaction for each set at a time: with many in flight, the cluster would overshoot its quota.
     for round in 0..txns_per_set {

@@ -28,11 +28,11 @@ pub(super) async fn run(
     for (load, rate) in [(Load::Updates, rate), (Load::Watched, rate)].into_iter().chain(per_set) {
         let count = if load == Load::Watched { WATCHERS } else { 0 };
         let watchers =
-            Watchers::start((0..count).map(|n| cluster.endpoint(n * shape.members / count))).await?;
+            Watchers::start((0..count).map(|n| cluster.members.nth(n * shape.members / count))).await?;
         let [mut before, mut after] = [(); 2].map(|()| vec![Usage::default(); shape.members]);
         cluster.add_metrics(&mut before)?;
         cluster.add_cpu(&mut before)?;
-        let others = Others::begin(Some(cluster.processes()));
+        let others = Others::begin(Some(cluster.members.processes()));
         let tally = updates.run(rate, args.seconds).await?;
         let writes = tally.latency.len();
         let missing = watchers.missing(writes).await;

@@ -8,7 +8,7 @@
 //! [`page`], [`plot`].
 
 mod capacity;
-pub(crate) mod cluster;
+mod cluster;
 mod cost;
 pub(crate) mod page;
 pub(crate) mod plot;

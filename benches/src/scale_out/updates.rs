@@ -32,10 +32,10 @@ pub(super) struct Updates<'a> {
 impl<'a> Updates<'a> {
     /// Connects, and creates all keys.
     pub(super) async fn prepare(cluster: &'a Cluster) -> Result<Updates<'a>, Failure> {
-        let (keys, mut connections) = (&cluster.keys, cluster.connect().await?);
+        let (keys, mut connections) = (&cluster.keys, cluster.members.connect().await?);
         let values = Values::new(VALUE_BYTES, 1);
         create_keys(&mut connections[0], keys, &values).await?;
-        let known = KnownRevisions::read(&cluster.endpoint(0), keys).await?;
+        let known = KnownRevisions::read(&cluster.members.nth(0), keys).await?;
         Ok(Updates { cluster, connections, known, values, loads: 0 })
     }
 
@@ -43,7 +43,7 @@ impl<'a> Updates<'a> {
     pub(super) async fn run(&mut self, rate: f64, seconds: f64) -> Result<Tally, Failure> {
         self.loads += 1;
         let plan = Plan {
-            endpoint: self.cluster.endpoint(0),
+            endpoint: self.cluster.members.nth(0),
             connections: self.connections.len(),
             calls: CALLS / self.connections.len(),
             limit: Limit::Deadline(Duration::from_secs_f64(seconds)),

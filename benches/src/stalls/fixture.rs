@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 use crate::cli::{StallsArgs, Topology};
 use crate::client::wire::{self, OwnedRange, frame, path};
 use crate::client::{Connection, Failure, Leadership, stream};
+use crate::compare::members::Members;
 use crate::load::payload::Keys;
-use crate::scale_out::cluster::{Cluster, boundaries};
 
 /// The prefix of the loaded keys. The keys of the unrelated puts sort before it.
 pub(super) const PREFIX: &str = "/k/";
@@ -29,7 +29,9 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 const SETTLE: Duration = Duration::from_secs(2);
 
 pub(super) struct Fixture {
-    pub(super) cluster: Cluster,
+    pub(super) cluster: Members,
+    /// The loaded keys.
+    pub(super) keys: Keys,
     /// A connection to each member. Operations go to the first.
     members: Vec<Connection>,
     /// Each group that owns keys, with a key of it outside `parts`.
@@ -57,15 +59,15 @@ impl Fixture {
         let probe_keys = Vec::from_iter((0..owners).map(|owner| format!("/a/{owner}")));
         let mut flags = vec![format!("--max-txn-ops={TXN_KEYS}")];
         if let Some(flag) = flag {
-            let starts = [&probe_keys[1..], &[PREFIX.to_owned()], &boundaries(&keys, owners)].concat();
+            let starts = [&probe_keys[1..], &[PREFIX.to_owned()], &keys.boundaries(owners)].concat();
             flags.extend([flag.to_owned(), format!("--raft-boundaries={}", starts.join(","))]);
         }
         flags.extend_from_slice(&args.keelson_flag);
         let cluster =
-            Cluster::launch(keelson, &args.directory, args.port, members, QUOTA_MIB, &flags, keys).await?;
+            Members::start_keelson(keelson, &args.directory, args.port, members, QUOTA_MIB, &flags).await?;
         let members = cluster.connect().await?;
         let mut fixture =
-            Fixture { cluster, members, probe_keys: Vec::new(), parts: Vec::new(), revision: 0 };
+            Fixture { cluster, keys, members, probe_keys: Vec::new(), parts: Vec::new(), revision: 0 };
         fixture.settle().await?;
         let pause =
             wire::RangePolicySetRequest { policy: r#"{"paused":true}"#.to_owned(), ..Default::default() };
@@ -141,7 +143,7 @@ impl Fixture {
     async fn load(&self, lease: i64) -> Result<i64, Failure> {
         let (mut writers, parts) = (JoinSet::new(), self.parts.len() as u64);
         for part in 0..parts {
-            let (member, keys) = (self.members[0].clone(), self.cluster.keys.clone());
+            let (member, keys) = (self.members[0].clone(), self.keys.clone());
             writers.spawn_local(async move {
                 let put = |index| wire::put_op(keys.key(index), "v".into(), lease);
                 let (end, mut revision) = (keys.count * (part + 1) / parts, 0);
@@ -158,14 +160,14 @@ impl Fixture {
         for written in writers.join_all().await {
             revision = revision.max(written?);
         }
-        self.expect_keys(self.cluster.keys.count).await?;
+        self.expect_keys(self.keys.count).await?;
         self.settle().await?;
         Ok(revision)
     }
 
     /// Fails unless every member counts `expected` keys under [`PREFIX`].
     pub(super) async fn expect_keys(&self, expected: u64) -> Result<(), Failure> {
-        let request = wire::RangeRequest { count_only: true, ..self.cluster.keys.range() };
+        let request = wire::RangeRequest { count_only: true, ..self.keys.range() };
         for (number, member) in (1..).zip(&self.members) {
             let wire::RangeResponse { count, .. } = member.clone().call(path::RANGE, &request).await?;
             if count as u64 != expected {

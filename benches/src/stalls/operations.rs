@@ -43,10 +43,7 @@ pub(super) async fn run(fixture: &Fixture, operation: Operation, start: &mut Ins
             let request = wire::delete_prefix(PREFIX);
             let wire::DeleteRangeResponse { deleted, .. } =
                 fixture.call(path::DELETE_RANGE, &request).await?;
-            ensure(
-                deleted as u64 == fixture.cluster.keys.count,
-                format!("the response counts {deleted} keys"),
-            )
+            ensure(deleted as u64 == fixture.keys.count, format!("the response counts {deleted} keys"))
         }
         Operation::Revocation => {
             fixture.call(path::LEASE_REVOKE, &wire::LeaseRevokeRequest { id: LEASE }).await
@@ -62,7 +59,7 @@ pub(super) async fn run(fixture: &Fixture, operation: Operation, start: &mut Ins
 
 /// Waits until the keys are gone. They are deleted in one revision, so one key stands for all.
 pub(super) async fn until_deleted(fixture: &Fixture) -> Result<(), Failure> {
-    let get = wire::RangeRequest { key: fixture.cluster.keys.key(0), ..Default::default() };
+    let get = wire::RangeRequest { key: fixture.keys.key(0), ..Default::default() };
     while fixture.call::<wire::RangeResponse>(path::RANGE, &get).await?.count > 0 {
         tokio::time::sleep(POLL).await;
     }
@@ -82,7 +79,7 @@ pub(super) async fn verify(fixture: &Fixture, operation: Operation) -> Result<()
                     format!("{range:?} has not moved"),
                 )?;
             }
-            fixture.expect_keys(fixture.cluster.keys.count).await
+            fixture.expect_keys(fixture.keys.count).await
         }
         Operation::Deletion | Operation::Revocation | Operation::Expiry => fixture.expect_keys(0).await,
     }

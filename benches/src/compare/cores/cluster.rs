@@ -10,7 +10,7 @@ use super::threads::Threads;
 use crate::cli::CoresArgs;
 use crate::client::{Connection, Endpoint, Failure, Leadership};
 use crate::compare::conditions::Conditions;
-use crate::compare::members::{Members, READY_TIMEOUT, Scratch, endpoint, wait_for};
+use crate::compare::members::{Members, READY_TIMEOUT, endpoint, wait_for};
 use crate::compare::runner::{self, Options};
 use crate::compare::samples::Side;
 use crate::compare::upkeep::{metric_sum, scrape};
@@ -24,7 +24,6 @@ pub(super) struct Cluster {
     pub(super) side: Side,
     options: Options,
     members: Members,
-    _data: Scratch,
     _cores: Option<ReservedCores>,
 }
 
@@ -70,10 +69,9 @@ impl Cluster {
             }
         }
         runner::remove(&options.data(side))?;
-        let data = Scratch(options.data(side));
-        let members = Members::launch(launch, READY_TIMEOUT).await?;
+        let members = Members::launch_temporary(launch, options.data(side), READY_TIMEOUT).await?;
         let is_forced = side == Side::Keelson && cores.is_none();
-        let cluster = Cluster { side, options, members, _data: data, _cores: cores };
+        let cluster = Cluster { side, options, members, _cores: cores };
         if is_forced && Threads::read(cluster.pids()[0])?.shards() != usize::from(args.shards) {
             return Err(Failure::Usage(format!("`{}` ignores {FORCED_SHARDS}", contender.name)));
         }
