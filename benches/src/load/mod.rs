@@ -4,7 +4,6 @@
 //! [`pace`] (open loop), [`driver`], [`process`] (CPU, memory and disk of a process), [`report`].
 
 pub(crate) mod affinity;
-pub(crate) mod cgroup;
 pub(crate) mod driver;
 pub(crate) mod known;
 pub(crate) mod mixture;

@@ -4,6 +4,7 @@
 //! The values are random bytes, as encrypted objects are. Each key is written twice, in random order, and the
 //! history is compacted.
 
+mod cgroup;
 mod volume;
 
 use std::cell::{Cell, RefCell};
@@ -20,6 +21,7 @@ use super::members::{Members, endpoint};
 use super::runner::Options;
 use super::samples::{Side, Spread};
 use super::storm::PODS;
+use super::table::table;
 use super::trial;
 use crate::client::fields::range_answer;
 use crate::client::wire::{self, CompactionRequest, RangeRequest, frame, path};
@@ -48,10 +50,7 @@ type Figures = [f64; FIGURES.len()];
 /// # Errors
 /// [`Failure`] if the volume cannot be made, a request fails, or a list is incomplete.
 pub(crate) async fn run(options: &Options) -> Result<String, Failure> {
-    let mut lines = vec![
-        format!("| server | list | {} |", FIGURES.join(" | ")),
-        format!("|{}", " --- |".repeat(FIGURES.len() + 2)),
-    ];
+    let mut rows = Vec::new();
     for side in Side::ALL.into_iter().filter(|side| *side == Side::Keelson || !options.without_etcd) {
         let mut rounds = Vec::new();
         for number in 1..=options.rounds {
@@ -68,11 +67,13 @@ pub(crate) async fn run(options: &Options) -> Result<String, Failure> {
                     Spread::of(rounds.iter().map(|round| round[list][figure])).expect("a round").median;
                 format!("{median:.*}", if median < 100.0 { 2 } else { 0 })
             };
-            let cells: Vec<String> = (0..FIGURES.len()).map(cell).collect();
-            lines.push(format!("| {} | {name} | {} |", side.name(), cells.join(" | ")));
+            let mut row = vec![side.name().to_owned(), (*name).to_owned()];
+            row.extend((0..FIGURES.len()).map(cell));
+            rows.push(row);
         }
     }
-    Ok(lines.join("\n"))
+    let head = [&["server", "list"][..], &FIGURES[..]].concat();
+    Ok(table(&head, rows).trim().to_owned())
 }
 
 /// The figures for each of [`LISTS`], on a new volume.

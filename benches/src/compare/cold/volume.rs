@@ -8,8 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::cgroup;
 use crate::client::Failure;
-use crate::load::cgroup;
 
 /// The limit on requests per second. It applies to reads and writes separately, as does the throughput limit.
 const IOPS: u64 = 500;
@@ -44,7 +44,7 @@ impl Volume {
 
         let (cgroups, mounts) =
             (fs::read_to_string("/proc/self/cgroup")?, fs::read_to_string("/proc/self/mounts")?);
-        let parent = cgroup::own("blkio", &cgroups, &mounts);
+        let parent = cgroup::own(&cgroups, &mounts);
         let cgroup =
             parent.ok_or(Failure::Usage("--cold needs a mounted cgroup file system".to_owned()))?.join(name);
         shell(&format!("mkdir {}", word(&cgroup)))?;

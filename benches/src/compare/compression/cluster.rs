@@ -4,7 +4,7 @@ use super::server::{Server, TRAINING_PAUSE};
 use super::{Figures, Options, STORED};
 use crate::client::Failure;
 use crate::compare::members::endpoint;
-use crate::kube::rates::Cluster;
+use crate::kube::rates::{Cluster, NODES_BY_CHURN};
 use crate::kube::run::{self, Filled, Storm};
 use crate::load::report::mib;
 use crate::values::Content;
@@ -17,7 +17,7 @@ pub(super) async fn run(server: &Server, content: Content, all: &Options) -> Res
         endpoint: endpoint(server.port),
         cluster: Cluster {
             nodes: all.nodes,
-            churn: all.nodes as f64 / 250.0,
+            churn: all.nodes as f64 / NODES_BY_CHURN,
             apiservers: 2,
             leaders: 20,
             scan_seconds: 60.0,
