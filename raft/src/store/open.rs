@@ -102,15 +102,6 @@ impl Store {
             Ok(store)
         })
     }
-
-    /// The number of raft groups in an opened store, including the home group. A store that was never flushed
-    /// may have more.
-    ///
-    /// # Errors
-    /// [`crate::Error::Storage`] if the stored state cannot be used.
-    pub fn groups_in(opened: &Opened) -> Result<usize> {
-        StoredState::groups_in(opened.state.as_deref())
-    }
 }
 
 /// The store's components that exist before raft starts.

@@ -159,15 +159,6 @@ impl StoredState {
         state.map_err(|error| Error::Storage(format!("the stored state: {error}")))
     }
 
-    /// The number of raft groups in a stored state, including the home group.
-    ///
-    /// # Errors
-    /// [`Error::Storage`].
-    #[inline]
-    pub fn groups_in(state: Option<&[u8]>) -> Result<usize> {
-        Ok(1 + StoredState::open(state)?.home.groups.len())
-    }
-
     pub fn encode(&self) -> Bytes {
         Bytes::from(serde_json::to_vec(self).expect("plain data"))
     }

@@ -209,26 +209,9 @@ impl Archive {
         Ok(clocks)
     }
 
-    /// The revision that was the newest at a time, in milliseconds since 1970; `None` if the log does not go
-    /// back so far. Reads the log.
-    ///
-    /// # Errors
-    /// [`Error::Storage`]; [`Error::Malformed`] with the candidates if the time is
-    /// [ambiguous](RevisionAt::Ambiguous).
-    pub fn revision_at(&self, wall_time_ms: u64) -> Result<Option<i64>> {
-        match self.find_time(wall_time_ms, u64::MAX)? {
-            RevisionAt::Exactly(revision)
-            | RevisionAt::BeforeFork(revision)
-            | RevisionAt::AfterLog(revision) => Ok(Some(revision)),
-            RevisionAt::TooEarly | RevisionAt::TooLate => Ok(None),
-            RevisionAt::Ambiguous { first, last, .. } => Err(Error::Malformed(format!(
-                "a clock was set back, so that time may be any revision from {first} to {last}"
-            ))),
-        }
-    }
-
-    /// Finds the revision that was the newest at `wall_time_ms`, like [`Archive::revision_at`], in a store
+    /// Finds the revision that was the newest at `wall_time_ms`, in milliseconds since 1970, in a store
     /// that was copied at `copied_ms`. Changes with a timestamp after the copy show that a clock was wrong.
+    /// Reads the log.
     ///
     /// # Errors
     /// [`Error::Storage`].
