@@ -7,9 +7,6 @@ use sorted::VecMap;
 pub const WANTED_SET: &str = "keelson-replica-set";
 /// The metadata key under which a rejection lists the [`NeededSets`], as JSON.
 pub const SETS: &str = "keelson-replica-sets";
-/// The response metadata key that announces support for partial file reads, which are requested as
-/// `NAME/OFFSET/LENGTH`.
-pub const SERVES_RANGES: &str = "keelson-checkpoint-ranges";
 /// The response metadata key that announces support for the pseudo-files [`IS_CONFIRMED`] and [`IS_INTACT`].
 /// Each is one byte, 0 or 1.
 pub const VERIFIES: &str = "keelson-checkpoint-verifies";

@@ -11,7 +11,7 @@ use super::Context;
 use super::call::{Call, Endings};
 use super::erased::{Outcome, UnaryCall};
 use crate::metrics::grpc::Method;
-use crate::protocol::checkpoints::{SERVES_RANGES, VERIFIES, WANTED_SET};
+use crate::protocol::checkpoints::{VERIFIES, WANTED_SET};
 use crate::protocol::pb::keelsonpb as pb;
 use crate::util::clock;
 
@@ -34,7 +34,6 @@ pub(super) async fn checkpoint(
             let sending =
                 Sending { endings: context.endings(call.needs_leader).without_shedding(), call, answers };
             let mut response = Response::new(stream::unfold(Some(sending), Sending::send).boxed());
-            response.metadata_mut().insert(SERVES_RANGES, 1.into());
             response.metadata_mut().insert(VERIFIES, 1.into());
             Ok(response)
         }

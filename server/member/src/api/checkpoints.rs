@@ -295,7 +295,7 @@ fn failed(error: &dyn std::fmt::Display) -> Status {
     Status::internal(format!("keelson: checkpoint: {error}"))
 }
 
-/// The file that a request names, and the requested byte range; see [`SERVES_RANGES`].
+/// The file that a request names, and the requested byte range. A partial read is `NAME/OFFSET/LENGTH`.
 fn find<'a>(files: &'a [CheckpointFile], wanted: &str) -> Option<(&'a CheckpointFile, Range<u64>)> {
     let named = |name: &str| files.iter().find(|file| file.name == name);
     let Some((name, range)) = wanted.split_once('/') else {
