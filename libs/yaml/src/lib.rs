@@ -27,7 +27,7 @@ use serde_saphyr::{
     Budget, DuplicateKeyPolicy, Error, MergeKeyPolicy, MessageFormatter, NonFiniteFloatPolicy, Options,
     SerializerOptions, UserMessageFormatter,
 };
-pub use text::{read_lossy, read_text};
+pub use text::{pasted_text_hint, read_lossy, read_text};
 
 /// Deepest nesting of lists and mappings.
 const DEPTH_MAX: usize = 128;

@@ -28,6 +28,25 @@ pub fn read_lossy(source: impl Read, mib_max: u64) -> io::Result<(String, bool)>
     Ok((text.into_owned(), is_malformed))
 }
 
+/// A hint about the first copy-and-paste artifact in `text`: a code fence, a no-break space or a tab indent.
+/// A parser's errors do not reveal these.
+#[must_use]
+pub fn pasted_text_hint(text: &str) -> Option<String> {
+    text.lines().zip(1..).find_map(|(line, number)| {
+        let line = line.split('#').next().unwrap_or_default();
+        let remedy = if line.starts_with("```") {
+            "is a Markdown code fence; remove it"
+        } else if line.contains('\u{a0}') {
+            "has a no-break space; replace it with a plain space"
+        } else if line.trim_start_matches(' ').starts_with('\t') && !text.starts_with('{') {
+            "is indented with a tab; use spaces"
+        } else {
+            return None;
+        };
+        Some(format!("line {number} {remedy}"))
+    })
+}
+
 fn invalid(text: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }

@@ -29,7 +29,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Value>, (usize, String)> {
         return Ok(values);
     }
     let documents = yaml::documents(text).zip(1..).map(|(document, number)| {
-        let mut value = document.map_err(|error| match pasted_text_hint(text) {
+        let mut value = document.map_err(|error| match yaml::pasted_text_hint(text) {
             Some(hint) => (number, format!("{error} ({hint})")),
             None => (number, error),
         })?;
@@ -108,22 +108,4 @@ fn apply_merges(value: &mut Value) {
         }
         _ => {}
     }
-}
-
-/// A hint about the first copy-and-paste artifact in `text`: a code fence, a no-break space or a tab indent.
-/// The parser's errors do not reveal these.
-fn pasted_text_hint(text: &str) -> Option<String> {
-    text.lines().zip(1..).find_map(|(line, number)| {
-        let line = line.split('#').next().unwrap_or_default();
-        let remedy = if line.starts_with("```") {
-            "is a Markdown code fence; remove it"
-        } else if line.contains('\u{a0}') {
-            "has a no-break space; replace it with a plain space"
-        } else if line.trim_start_matches(' ').starts_with('\t') && !text.starts_with('{') {
-            "is indented with a tab; use spaces"
-        } else {
-            return None;
-        };
-        Some(format!("line {number} {remedy}"))
-    })
 }

@@ -105,7 +105,7 @@ static KINDS: LazyLock<VecMap<String, Kind>> = LazyLock::new(|| {
 pub(crate) fn settings(text: &str, notices: &mut Vec<Notice>) -> Result<Vec<Given>, ConfigError> {
     let document = yaml::parse(text, notices)?;
     let entries = entries("the configuration file", &document, notices).map_err(|error| {
-        ConfigError::Invalid { message: error.to_string(), hint: yaml::pasted_text_hint(text) }
+        ConfigError::Invalid { message: error.to_string(), hint: ::yaml::pasted_text_hint(text) }
     })?;
     let mut settings = Vec::new();
     if let Node::Mapping(written) = &document {

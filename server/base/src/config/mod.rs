@@ -62,7 +62,6 @@ pub use values::GoDuration;
 pub use values::size::parse_size;
 pub use values::url::{Encryption, ListenUrl, Place, Url};
 pub use values::{ValueError, parse_duration};
-pub use yaml::pasted_text_hint;
 
 /// What the program was asked to do.
 #[derive(Debug)]

@@ -35,7 +35,7 @@ pub(super) fn parse(text: &str, notices: &mut Vec<Notice>) -> Result<Node, Confi
     let mut documents = ::yaml::documents(text);
     let first = documents.next().transpose().map_err(|error| ConfigError::Invalid {
         message: format!("the configuration file is neither YAML nor JSON: {error}"),
-        hint: pasted_text_hint(text),
+        hint: ::yaml::pasted_text_hint(text),
     })?;
     if documents.next().is_some_and(|second| !matches!(second, Ok(Node::Null))) {
         let text = "the configuration file has several YAML documents; all but the first are ignored";
@@ -83,23 +83,4 @@ fn merge<'a>(
             }
         }
     }
-}
-
-/// A hint about the first copy-and-paste artifact in `text`, such as a no-break space, that a parser's
-/// message would not reveal.
-#[must_use]
-pub fn pasted_text_hint(text: &str) -> Option<String> {
-    text.lines().zip(1..).find_map(|(line, number)| {
-        let line = line.split('#').next().unwrap_or_default();
-        let remedy = if line.starts_with("```") {
-            "is a Markdown code fence; remove it"
-        } else if line.contains('\u{a0}') {
-            "has a no-break space; replace it with a plain space"
-        } else if line.trim_start_matches(' ').starts_with('\t') && !text.starts_with('{') {
-            "is indented with a tab; use spaces"
-        } else {
-            return None;
-        };
-        Some(format!("line {number} {remedy}"))
-    })
 }

@@ -14,10 +14,9 @@ use std::{fmt, io};
 use serde::de::{self, DeserializeOwned, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
-use yaml::read_text;
+use yaml::{pasted_text_hint, read_text};
 
 use super::Failure;
-use crate::config::pasted_text_hint;
 pub(super) use units::{Seconds, Size};
 
 /// Maximum size of a policy file, in MiB. It leaves room for the largest policy with indentation and
