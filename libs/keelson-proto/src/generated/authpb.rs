@@ -45,6 +45,7 @@ pub mod permission {
     }
     impl Type {
         /// String value of the enum field names used in the ProtoBuf definition.
+        ///
         /// The values are not transformed in any way and thus are considered stable
         /// (if the ProtoBuf definition does not change) and safe for programmatic use.
         pub fn as_str_name(&self) -> &'static str {

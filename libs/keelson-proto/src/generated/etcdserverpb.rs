@@ -60,6 +60,7 @@ pub mod range_request {
     }
     impl SortOrder {
         /// String value of the enum field names used in the ProtoBuf definition.
+        ///
         /// The values are not transformed in any way and thus are considered stable
         /// (if the ProtoBuf definition does not change) and safe for programmatic use.
         pub fn as_str_name(&self) -> &'static str {
@@ -100,6 +101,7 @@ pub mod range_request {
     }
     impl SortTarget {
         /// String value of the enum field names used in the ProtoBuf definition.
+        ///
         /// The values are not transformed in any way and thus are considered stable
         /// (if the ProtoBuf definition does not change) and safe for programmatic use.
         pub fn as_str_name(&self) -> &'static str {
@@ -253,6 +255,7 @@ pub mod compare {
     }
     impl CompareResult {
         /// String value of the enum field names used in the ProtoBuf definition.
+        ///
         /// The values are not transformed in any way and thus are considered stable
         /// (if the ProtoBuf definition does not change) and safe for programmatic use.
         pub fn as_str_name(&self) -> &'static str {
@@ -295,6 +298,7 @@ pub mod compare {
     }
     impl CompareTarget {
         /// String value of the enum field names used in the ProtoBuf definition.
+        ///
         /// The values are not transformed in any way and thus are considered stable
         /// (if the ProtoBuf definition does not change) and safe for programmatic use.
         pub fn as_str_name(&self) -> &'static str {
@@ -418,6 +422,7 @@ pub mod watch_create_request {
     }
     impl FilterType {
         /// String value of the enum field names used in the ProtoBuf definition.
+        ///
         /// The values are not transformed in any way and thus are considered stable
         /// (if the ProtoBuf definition does not change) and safe for programmatic use.
         pub fn as_str_name(&self) -> &'static str {
@@ -664,6 +669,7 @@ pub mod alarm_request {
     }
     impl AlarmAction {
         /// String value of the enum field names used in the ProtoBuf definition.
+        ///
         /// The values are not transformed in any way and thus are considered stable
         /// (if the ProtoBuf definition does not change) and safe for programmatic use.
         pub fn as_str_name(&self) -> &'static str {
@@ -819,6 +825,7 @@ pub mod downgrade_request {
     }
     impl DowngradeAction {
         /// String value of the enum field names used in the ProtoBuf definition.
+        ///
         /// The values are not transformed in any way and thus are considered stable
         /// (if the ProtoBuf definition does not change) and safe for programmatic use.
         pub fn as_str_name(&self) -> &'static str {
@@ -860,6 +867,7 @@ pub enum AlarmType {
 }
 impl AlarmType {
     /// String value of the enum field names used in the ProtoBuf definition.
+    ///
     /// The values are not transformed in any way and thus are considered stable
     /// (if the ProtoBuf definition does not change) and safe for programmatic use.
     pub fn as_str_name(&self) -> &'static str {
