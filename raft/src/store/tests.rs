@@ -229,6 +229,8 @@ async fn a_report_that_does_not_cover_the_last_cut_retires_no_group() {
     use crate::types::request::{RangeChange, RetirementStage};
 
     let store = alone().await;
+    // Without a history, a retired group is dropped at once.
+    store.put(Put { key: "a".into(), ..Put::default() }).await.expect("written");
     assert_eq!(store.group_add().await, Ok(1));
     // The second move locks its keys in the group's log.
     for to in [1, 0] {

@@ -162,12 +162,16 @@ impl Server {
         self.committer.get().expect("the store is open").step().expect("the disk works");
     }
 
-    /// Ends the process at once: nothing more is written.
+    /// Ends the process at once: nothing more is written, unless a vote is being saved.
     pub(crate) async fn kill(mut self) {
         for task in self.tasks.drain(..) {
             task.abort();
         }
-        self.store.shutdown().await;
+        let mut shutdown = self.store.shutdown();
+        // A raft group that is saving its vote stops only after that sync.
+        while tokio::time::timeout(Duration::from_secs(10), &mut shutdown).await.is_err() {
+            self.sync_once();
+        }
     }
 
     pub(crate) async fn put(&self, key: &str, value: &str) -> i64 {

@@ -735,8 +735,8 @@ mod tests {
         let (mut across, mut layout, _) = idle();
         layout.sets.groups.insert(2, 1);
         layout.ranges.assign(&KeyRange::single(b"z"), 2);
-        let put = |key: &'static str| TxnOp::Put(Put { key: key.into(), lease: 7, ..Put::default() });
-        let txn = Txn { compare: Vec::new(), success: vec![put("a"), put("z")], failure: Vec::new() };
+        let put = |key: &'static str, lease| TxnOp::Put(Put { key: key.into(), lease, ..Put::default() });
+        let txn = Txn { compare: Vec::new(), success: vec![put("a", 0), put("z", 7)], failure: Vec::new() };
         start(&mut across, &layout, vec![Command::Write(Write::Txn(txn))]);
         assert_eq!(across.get(0).expect("it runs").opens(&layout.sets), [(2, vec![7])]);
     }
