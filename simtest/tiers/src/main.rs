@@ -7,7 +7,8 @@
 //! * `--list` prints each test with its tier, and runs none.
 //! * `--test` selects a target, and builds no other. A filter selects the tests that have it in their name.
 //!
-//! The server's integration tests run in real time, and mostly wait. So the others run beside them, at a lower priority.
+//! The server's integration tests run in real time, and mostly wait. So three of them run on two cores, and the others run beside them at
+//! a lower priority.
 
 #![allow(clippy::disallowed_methods, reason = "a development tool, which the simulator never runs")]
 
@@ -38,6 +39,13 @@ struct Binary {
     directory: PathBuf,
     is_quick: bool,
     has_unit_tests: bool,
+}
+
+impl Binary {
+    /// Whether its tests run in real time, and mostly wait.
+    fn waits(&self) -> bool {
+        self.directory.ends_with("server") && !self.has_unit_tests
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -79,14 +87,12 @@ fn run_all() -> Result<()> {
             failed.push("doc tests".to_owned());
         }
         // This build replaces the `keelson` that the other tests start, so it runs first and alone.
-        outcomes = run_each(&build(&["--features=pprof", "--test=profiles"])?, 0, &options)?;
+        outcomes = run_each(&build(&["--features=pprof", "--test=profiles"])?, &options)?;
     }
-    let (waiting, computing): (Vec<_>, Vec<_>) = build(&targets)?
-        .into_iter()
-        .partition(|binary| binary.directory.ends_with("server") && !binary.has_unit_tests);
+    let (waiting, computing): (Vec<_>, Vec<_>) = build(&targets)?.into_iter().partition(Binary::waits);
     std::thread::scope(|scope| {
-        let beside = scope.spawn(|| run_each(&computing, 10, &options));
-        outcomes.extend(run_each(&waiting, 0, &options)?);
+        let beside = scope.spawn(|| run_each(&computing, &options));
+        outcomes.extend(run_each(&waiting, &options)?);
         outcomes.extend(beside.join().expect("it does not panic")?);
         Result::Ok(())
     })?;
@@ -145,7 +151,7 @@ fn build(targets: &[&str]) -> Result<Vec<Binary>> {
 }
 
 /// Runs the selected tests of one binary after another. Returns the name of each binary that has some, and whether they passed.
-fn run_each(binaries: &[Binary], niceness: u8, options: &Options) -> Result<Vec<(String, bool)>> {
+fn run_each(binaries: &[Binary], options: &Options) -> Result<Vec<(String, bool)>> {
     let mut outcomes = Vec::new();
     for binary in binaries {
         let mut selected = Vec::new();
@@ -161,8 +167,14 @@ fn run_each(binaries: &[Binary], niceness: u8, options: &Options) -> Result<Vec<
             continue;
         }
         let mut command = Command::new("nice");
-        command.args(["-n", &niceness.to_string()]).arg(&binary.path).current_dir(&binary.directory);
+        command
+            .args(["-n", if binary.waits() { "0" } else { "10" }])
+            .arg(&binary.path)
+            .current_dir(&binary.directory);
         command.args(["--quiet", "--include-ignored", "--exact"]).args(selected);
+        if binary.waits() && std::env::var_os("RUST_TEST_THREADS").is_none() {
+            command.arg(format!("--test-threads={}", std::thread::available_parallelism()?.get() * 3 / 2));
+        }
         // A percentage that `.cargo/config.toml` has lowered is raised, and a higher one stays.
         let output = command.env(tiers::PERCENT, tiers::cases(100).max(100).to_string()).output()?;
         let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
