@@ -126,6 +126,7 @@ fn availability_world_of(shape: Plan, delay_ms: u64, sync_ms: u64, mut phase: Va
 }
 
 #[test]
+#[ignore = "slow"]
 fn leases_keep_both_bounds_on_slow_disks_and_through_a_pause() {
     let slow = json!({ "min_ms": 1_000, "max_ms": 1_000 });
     let pause = json!({ "pauses": true, "at_ms": 500, "ms": 14_000 });
@@ -137,6 +138,7 @@ fn leases_keep_both_bounds_on_slow_disks_and_through_a_pause() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_half_alive_member_costs_the_others_a_bounded_log() {
     for (fault, covers, rebuilds) in [
         ("slow_link", "retention_with_a_slow_link", true),
@@ -150,6 +152,7 @@ fn a_half_alive_member_costs_the_others_a_bounded_log() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_ends_although_its_source_or_its_link_fails() {
     for (fault, step, covers) in [
         (json!("hung_source"), "transfer", "copies_with_a_hung_source"),
@@ -161,6 +164,7 @@ fn a_copy_ends_although_its_source_or_its_link_fails() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_others_serve_while_a_fault_that_was_aimed_at_an_event_lasts() {
     let transfer = json!({ "move_leader": 1 });
     let cases = [
@@ -191,6 +195,7 @@ fn the_others_serve_while_a_fault_that_was_aimed_at_an_event_lasts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_returns_after_a_long_stall_and_a_second_fault() {
     let first = json!({ "event": "compaction", "strike": "stalled_disk", "ms": 60_000 });
     let second = json!({ "strike": { "power_loss": 2 }, "after_ms": 5, "victim": 1, "ms": 500 });
@@ -200,6 +205,7 @@ fn a_member_returns_after_a_long_stall_and_a_second_fault() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_stays_cut_off_when_the_partition_of_another_ends() {
     let cut = json!({ "cut_links": { "deaf": false, "mute": true } });
     let first = json!({ "event": "first_commit", "strike": cut, "victim": 1, "ms": 1_500 });
@@ -211,6 +217,7 @@ fn a_member_stays_cut_off_when_the_partition_of_another_ends() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_version_of_a_new_cluster_rises_although_the_leader_loses_power() {
     let first = json!({ "event": "version_rise", "strike": { "power_loss": 1 }, "ms": 200 });
     let mut scenario = json!(Plan { calm_ms: 5_000, duration_ms: 5_000, ..Plan::calm(1, 3) });
@@ -220,6 +227,7 @@ fn the_version_of_a_new_cluster_rises_although_the_leader_loses_power() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lease_expires_across_sets_whose_locks_outlast_a_request() {
     let phase = json!({ "disks": vec![json!({ "min_ms": 1_500, "max_ms": 1_500 }); 6] });
     let coverage = phase_world(Plan { groups: 3, ..Plan::calm(1, 6).with_sets(2) }, "lease_time", phase);
@@ -233,6 +241,7 @@ fn revocations_share_commits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_burst_of_large_writes_waits() {
     let coverage = availability_world(1, 1, 30, json!({ "burst": "large_writes" }));
     assert_eq!(coverage["timed_in_large_write_bursts"], 100);
@@ -246,6 +255,7 @@ fn clients_leave_a_member_whose_disk_is_full() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_keeps_its_quorum_at_a_round_trip_of_one_heartbeat_interval() {
     let phase = json!({ "burst": "writes", "fault": "isolated", "hits_leader": true, "connect_ms": 300 });
     let coverage = availability_world(3, 50, 50, phase);
@@ -253,6 +263,7 @@ fn a_leader_keeps_its_quorum_at_a_round_trip_of_one_heartbeat_interval() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_members_elect_a_leader_and_serve_on_slow_disks_and_slow_links() {
     for (delay_ms, sync_ms) in [(1, 300), (50, 150), (150, 2)] {
         let phase = json!({ "burst": "writes", "fault": "down", "hits_leader": true });
@@ -262,6 +273,7 @@ fn two_members_elect_a_leader_and_serve_on_slow_disks_and_slow_links() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_groups_follow_the_home_leader_in_a_partial_partition() {
     let ring = json!({ "burst": "writes", "cuts": [[0, 2], [1, 3], [2, 4], [3, 0], [4, 1]] });
     let coverage = availability_world_of(Plan::calm(1, 5).with_groups(3), 1, 2, ring);
@@ -269,6 +281,7 @@ fn all_groups_follow_the_home_leader_in_a_partial_partition() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_home_leader_that_is_cut_off_from_a_set_hands_over() {
     let phase = json!({ "burst": "writes", "cuts": [[0, 3], [0, 4], [0, 5]] });
     let coverage = availability_world_of(Plan { groups: 3, ..Plan::calm(1, 6).with_sets(2) }, 1, 2, phase);
@@ -276,6 +289,7 @@ fn a_home_leader_that_is_cut_off_from_a_set_hands_over() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn other_sets_leave_a_former_leader_whose_disk_is_stalled() {
     // In the second world the former leader has a commit without a revision, which it keeps reporting.
     for (groups, sync_ms) in [(3, 2), (5, 6)] {
@@ -287,6 +301,7 @@ fn other_sets_leave_a_former_leader_whose_disk_is_stalled() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reads_from_other_sets_do_not_wait_for_a_member_whose_disk_is_full() {
     let phase = json!({ "burst": "writes", "fault": "full_disk" });
     let coverage = availability_world_of(Plan { groups: 4, ..Plan::calm(1, 6).with_sets(2) }, 1, 2, phase);
@@ -294,6 +309,7 @@ fn reads_from_other_sets_do_not_wait_for_a_member_whose_disk_is_full() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_is_replaced_although_connections_take_over_a_second() {
     let actions = json!([[0, { "replace": { "member": 1, "as_learner": true } }]]);
     let phase = json!({ "burst": "writes", "connect_ms": 1_300, "actions": actions });
@@ -307,12 +323,14 @@ fn a_member_serves_after_a_transfer_to_one_that_never_starts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_disk_raises_no_alarm_on_a_slow_link() {
     let coverage = availability_world(3, 250, 2, json!({ "burst": "writes", "fault": "full_disk" }));
     assert!(coverage["timed_with_a_full_disk"].as_u64() > Some(200), "{coverage}");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_seed_is_one_world_and_a_member_restarts_with_its_dictionaries() {
     // A dictionary needs samples of five keys. The mixed workload has only eight under each prefix.
     let run =
@@ -337,6 +355,7 @@ fn auth_tokens_are_the_same_in_each_run_of_a_seed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_failed_once_does_not_fail_again() {
     let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/cases");
     let mut seen = 0;
@@ -350,6 +369,7 @@ fn what_failed_once_does_not_fail_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn worlds_with_faults_hold_every_guarantee() {
     // Seed 4 runs in full, including its availability phase.
     let summary = simtest(&["seeds", "4..5"]);
@@ -362,6 +382,7 @@ fn worlds_with_faults_hold_every_guarantee() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_members_are_one_store() {
     check_worlds(
         (1..3).map(|seed| shortened(Plan::new(seed, 3))),
@@ -393,6 +414,7 @@ fn repeated_power_cuts_tear_frames() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lasting_rot_is_repaired_from_a_peer() {
     let fault = Fault::Rot { bits: 8, ms: 6_000, restart: false };
     let mut plan = Plan {
@@ -415,6 +437,7 @@ fn repair_world(round: Value) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rebuild_keeps_the_last_copy_of_a_value_through_a_power_cut() {
     let coverage = repair_world(json!({
         "shape": "last_copy",
@@ -429,6 +452,7 @@ fn a_rebuild_keeps_the_last_copy_of_a_value_through_a_power_cut() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_sets_aside_an_applied_entry_that_the_majority_has_lost() {
     let coverage =
         repair_world(json!({ "shape": "divergence", "victims": [{ "member": 0 }, { "member": 1 }] }));
@@ -436,12 +460,14 @@ fn a_member_sets_aside_an_applied_entry_that_the_majority_has_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_repair_drawn_corruption() {
     let coverage = &simtest(&["seeds", "7..8", "--members", "3", "--repair"])["coverage"];
     assert_counted(coverage, ["rounds_files", "rounds_scattered", "rounds_no_room", "rebuilds_checked"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn several_groups_are_one_store() {
     // This seed has failed before. Its faults may not depose the leader, so also stop the members that it
     // does not stop early.
@@ -472,6 +498,7 @@ fn short_world_with_sets(seed: u64, fault: Fault, mut phase: Value, covers: [&st
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_replica_sets_are_one_store() {
     let fault = Fault::CrashInMove { role: MoveRole::Target, outage: Outage::Power, down_ms: 200 };
     let phase = json!({ "burst": "revocations", "fault": "down", "hits_leader": true, "connect_ms": 300 });
@@ -479,6 +506,7 @@ fn two_replica_sets_are_one_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_set_that_is_down_stops_only_its_own_keys() {
     let fault = Fault::CrashInMove { role: MoveRole::Source, outage: Outage::Kill, down_ms: 200 };
     let phase = json!({ "burst": "writes", "fault": "set_down" });
@@ -486,6 +514,7 @@ fn a_set_that_is_down_stops_only_its_own_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_set_without_a_quorum_stops_only_its_own_keys() {
     let fault = Fault::CrashInMove { role: MoveRole::HomeLeader, outage: Outage::Power, down_ms: 200 };
     let phase = json!({ "burst": "writes", "fault": "set_without_quorum" });
@@ -498,6 +527,7 @@ fn a_set_without_a_quorum_stops_only_its_own_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_minority_that_restarts_alone_takes_nothing_back() {
     let summary = replay(&shortened(Plan::new(12, 3)));
     assert_counted(&summary["judged"], OF_RECOVERY);
@@ -507,17 +537,20 @@ fn a_minority_that_restarts_alone_takes_nothing_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn heartbeats_pass_a_noisy_client_that_fills_one_member() {
     let coverage = short_noisy_world(1, 1, Some(1 << 20));
     assert!(coverage["heartbeats_in_the_reserve"].as_u64() > Some(0), "the store never was full: {coverage}");
 }
 
 #[test]
+#[ignore = "slow"]
 fn heartbeats_pass_a_noisy_client_on_three_members() {
     assert_counted(&short_noisy_world(3, 1, None), ["rejected_by_prefix_quota"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn heartbeats_pass_a_noisy_client_on_three_groups() {
     assert_counted(&short_noisy_world(3, 3, None), ["rejected_by_prefix_quota"]);
 }

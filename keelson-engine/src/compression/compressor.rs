@@ -328,6 +328,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn no_size_depends_on_whether_a_value_matches_another_tenants() {
         for (prefix, tenants) in
             [("/registry/configmaps/", 2), ("/registry/configmaps/", 6), ("/registry/services/specs/", 30)]

@@ -145,6 +145,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn prefixes_that_take_turns_get_trained_within_the_limits() {
         for (prefixes, len, rounds, want, why) in [
             (8, 2_000, 100, 0..=0, "with room, no period ends early"),

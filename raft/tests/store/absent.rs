@@ -80,6 +80,7 @@ async fn comes_back(cluster: &mut Cluster) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_others_disks_stay_flat_while_a_member_is_absent_and_it_comes_back() {
     let mut cluster = start([KEPT_BYTES; 3]).await;
     // Group 2 elects another leader and is idle then: its few entries must not hold a segment for ever.

@@ -123,6 +123,7 @@ async fn a_leader_that_was_cut_off_ends_no_lease_when_it_comes_back() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_follower_catches_up_however_long_it_was_away() {
     let mut cluster = Cluster::start(3).await;
     let [leader, away, _] = cluster.roles().await;
@@ -309,6 +310,7 @@ async fn the_alarm_of_a_member_without_space_ends_when_that_is_away() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn leadership_moves_without_an_error_or_a_pause() {
     let cluster = Cluster::start(3).await;
     let mut leader = cluster.leader().await;

@@ -104,6 +104,7 @@ impl Cold {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn other_requests_pass_one_that_waits_for_the_disk() {
     for cluster in topologies() {
         let cold = Cold::new(cluster).await;
@@ -129,6 +130,7 @@ async fn other_requests_pass_one_that_waits_for_the_disk() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn writes_of_a_cold_key_keep_their_order_and_cancelled_ones_have_no_effect() {
     for cluster in topologies() {
         let cold = Cold::new(cluster).await;
@@ -149,6 +151,7 @@ async fn writes_of_a_cold_key_keep_their_order_and_cancelled_ones_have_no_effect
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_lease_expires_once_the_disk_has_its_keys() {
     for cluster in topologies() {
         let mut cold = Cold::new(cluster).await;

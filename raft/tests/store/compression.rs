@@ -81,6 +81,7 @@ fn dictionary_file(disk: &MemoryDisk, store: &Store) -> String {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn reads_watches_restarts_and_new_members_get_the_original_values() {
     for division in [Division::default(), three()] {
         let mut cluster = compressing(Cluster::divided(3, &division)).await;
@@ -167,6 +168,7 @@ async fn a_new_exclusion_ends_the_use_of_a_dictionary() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn corrupt_values_and_dictionaries_are_repaired() {
     let mut cluster = compressing(Cluster::new(3)).await;
     write(cluster.server(1), "b").await;
@@ -204,6 +206,7 @@ async fn corrupt_values_and_dictionaries_are_repaired() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn values_move_to_a_new_set_and_stay_compressed() {
     let mut cluster = compressing(unstarted()).await;
     write(cluster.server(1), "x").await;

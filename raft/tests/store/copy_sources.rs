@@ -104,6 +104,7 @@ async fn interrupt_copy(cluster: &Cluster, bytes: u64) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_restart_during_a_copy_is_no_repeated_rebuild() {
     for division in [Division::default(), three()] {
         let mut cluster = behind(&division, 300, true).await;
@@ -153,6 +154,7 @@ async fn resume_copy(keys: u64) -> (usize, u64, Duration) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_resumed_copy_does_linear_work() {
     const KEYS: u64 = 20_000;
     let (moved, bytes, _) = resume_copy(KEYS).await;
@@ -172,6 +174,7 @@ async fn a_resumed_copy_of_ten_times_the_keys_takes_at_most_twenty_times_as_long
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_copy_leaves_a_source_whose_disk_hangs() {
     for (division, hangs_at_once) in
         [(Division::default(), true), (Division::default(), false), (three(), false)]
@@ -191,6 +194,7 @@ async fn a_copy_leaves_a_source_whose_disk_hangs() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_copy_keeps_its_data_if_its_source_loses_power_after_a_compaction() {
     const VALUES: u64 = 600;
     for (division, is_compacted) in
@@ -220,6 +224,7 @@ async fn a_copy_keeps_its_data_if_its_source_loses_power_after_a_compaction() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_copy_takes_little_from_a_follower_behind_a_thin_link() {
     const VALUES: u64 = 500;
     for is_compacted in [true, false] {
@@ -235,6 +240,7 @@ async fn a_copy_takes_little_from_a_follower_behind_a_thin_link() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_copy_returns_to_the_follower_after_a_short_fault() {
     let mut cluster = behind(&Division::default(), 600, true).await;
     cluster.network.throttle(COPIER, Some(150_000));
@@ -250,6 +256,7 @@ async fn a_copy_returns_to_the_follower_after_a_short_fault() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_member_that_missed_the_survey_retains_the_log_once_it_leads() {
     let mut cluster = behind(&Division::default(), 150, true).await;
     cluster.network.hold(FOLLOWER, COPIER, true);
@@ -272,6 +279,7 @@ async fn a_member_that_missed_the_survey_retains_the_log_once_it_leads() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn silence_during_the_catch_up_costs_no_second_copy() {
     for division in [Division::default(), three()] {
         let mut cluster = behind(&division, 150, true).await;

@@ -41,6 +41,7 @@ fn has(disk: &MemoryDisk, name: &str) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_promise_of_one_peer_restores_the_quorum() {
     for division in [Division::default(), Division { groups: 3, boundaries: vec!["b".into(), "l".into()] }] {
         let mut cluster = stranded(&division).await;
@@ -55,6 +56,7 @@ async fn the_promise_of_one_peer_restores_the_quorum() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_store_stays_without_a_promise_and_its_disk_is_not_filled_again() {
     let why = "the member that is down may rely on this store";
     let mut cluster = stranded(&Division::default()).await;

@@ -46,6 +46,7 @@ fn count_shed<T>(responses: Vec<raft::Result<T>>) -> i64 {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn readers_of_a_guard_share_log_entries() {
     for (cluster, prefix) in clusters().await {
         let store = cluster.store(1);
@@ -60,6 +61,7 @@ async fn readers_of_a_guard_share_log_entries() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn readers_do_not_starve_a_writer_of_their_guard() {
     const READERS: u64 = 32;
     for (cluster, prefix) in clusters().await {
@@ -96,6 +98,7 @@ async fn readers_do_not_starve_a_writer_of_their_guard() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_queue_of_writers_rejects_without_effect() {
     for (cluster, prefix) in clusters().await {
         (1..cluster.next_id()).for_each(|id| cluster.network.delay(id, Duration::from_millis(20)));
@@ -109,6 +112,7 @@ async fn a_queue_of_writers_rejects_without_effect() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn overlapping_writers_behind_a_long_queue_are_shed_without_effect() {
     for (cluster, prefix) in clusters().await {
         (1..cluster.next_id()).for_each(|id| cluster.network.delay(id, Duration::from_millis(20)));

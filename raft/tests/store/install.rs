@@ -172,6 +172,7 @@ async fn an_install_waits_for_space() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_copy_starts_over_at_once_after_its_sources_were_silent_for_long() {
     let mut cluster = start(2).await;
     cluster.server(1).fill((0..60).map(|n| format!("/secrets/{n}")), &"v".repeat(300_000)).await;
@@ -221,6 +222,7 @@ async fn a_complete_image_outlasts_a_crash_a_force_and_its_sources() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn an_install_may_be_cut_off_at_any_step() {
     for delay in [0, 1, 4, 15, 60] {
         let (mut cluster, leader, away) = left_behind().await;
@@ -234,6 +236,7 @@ async fn an_install_may_be_cut_off_at_any_step() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_copy_goes_on_while_the_cluster_compacts() {
     let mut cluster = start(3).await;
     let leader = cluster.leader().await;

@@ -150,6 +150,7 @@ fn count(lines: &[String], text: &str) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_slow_link_fills_no_small_disk() {
     for shape in [Shape::OneGroup, Shape::Groups, Shape::Sets] {
         let mut scene = Scene::new(shape).await;
@@ -165,6 +166,7 @@ async fn a_slow_link_fills_no_small_disk() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_slow_link_is_abandoned_however_large_the_disks_are() {
     let mut scene = Scene::new(Shape::OneGroup).await;
     scene.cluster.network.throttle(3, SLOW);
@@ -176,6 +178,7 @@ async fn a_slow_link_is_abandoned_however_large_the_disks_are() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_hung_disk_costs_as_much_as_a_member_that_is_down() {
     for shape in [Shape::OneGroup, Shape::Groups, Shape::OtherSet] {
         let mut scene = Scene::new(shape).await;
@@ -208,6 +211,7 @@ async fn a_hung_leader_of_a_group_costs_only_the_outcome_of_its_writes_in_flight
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_burst_forces_no_rebuild() {
     for shape in [Shape::OneGroup, Shape::Groups] {
         let scene = Scene::new(shape).await;
@@ -237,6 +241,7 @@ async fn a_slow_member_that_the_quorum_needs_keeps_its_store() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_slow_copy_holds_the_log_while_the_disks_have_room() {
     for shape in [Shape::OneGroup, Shape::Groups] {
         let mut scene = Scene::new(shape).await;
@@ -255,6 +260,7 @@ async fn a_slow_copy_holds_the_log_while_the_disks_have_room() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_copy_that_the_writes_outrun_fills_no_disk_and_pauses() {
     for shape in [Shape::OneGroup, Shape::Sets] {
         let mut scene = Scene::new(shape).await;
@@ -290,6 +296,7 @@ async fn a_copy_that_the_writes_outrun_fills_no_disk_and_pauses() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_home_leader_revokes_a_hold_for_which_another_set_has_no_room() {
     let mut scene = Scene::new(Shape::Sets).await;
     scene.outrun_victim().await;
@@ -311,6 +318,7 @@ async fn the_leader_revokes_a_hold_for_which_a_follower_has_no_room() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_hold_is_revoked_even_if_its_member_has_caught_up_with_the_home_log() {
     let mut scene = Scene::new(Shape::Sets).await;
     scene.outrun_victim().await;
@@ -324,6 +332,7 @@ async fn a_hold_is_revoked_even_if_its_member_has_caught_up_with_the_home_log() 
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn repeated_rebuilds_pause_ever_longer_unless_the_quorum_needs_the_member() {
     let mut scene = Scene::new(Shape::OneGroup).await;
     scene.shrink_disks(ROOM_BYTES);

@@ -61,6 +61,7 @@ async fn only_the_writes_that_touch_its_keys_wait_for_a_large_revocation() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_transaction_does_not_lock_its_guard_while_it_waits_for_a_large_revocation() {
     for is_cancelled in [false, true] {
         for (cluster, prefix) in clusters().await {

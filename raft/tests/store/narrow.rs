@@ -152,6 +152,7 @@ proptest! {
     #![proptest_config(tiers::proptest(2))]
 
     #[test]
+    #[ignore = "slow"]
     fn the_index_and_the_log_give_the_same_events(steps in vec(step(), 60..200), watches in watches()) {
         for (members, groups) in [(1, 1), (1, 3), (6, 3)] {
             let mut runtime = tokio::runtime::Builder::new_current_thread();

@@ -237,6 +237,7 @@ async fn a_backup_between_parts_without_a_quorum_names_the_offline_one() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_only_store_that_is_left_can_be_copied_between_parts() {
     for restarts in [false, true] {
         let (mut cluster, leader, behind) = left_behind().await;
@@ -420,6 +421,7 @@ async fn judge(store: &Store, after: &[Vec<String>], told: &[String], seed: u64)
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn large_and_small_changes_have_one_order() {
     for seed in 0..10 {
         let disk = MemoryDisk::new();

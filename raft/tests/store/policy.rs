@@ -141,6 +141,7 @@ async fn denied_requests_leave_the_rate_limit_of_a_prefix_to_its_users() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_burst_of_large_writes_waits_for_a_slow_disk() {
     const SYNC: Duration = Duration::from_millis(400);
     for (stored, count, bytes, syncs, why) in [

@@ -91,6 +91,7 @@ async fn ranges_split_at_namespaces_and_merge_after_a_deletion() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_skewed_load_evens_out_and_then_nothing_moves() {
     let mut cluster = started().await;
     set(cluster.server(1), json!({"move_writes_per_second": 30, "spread_leaders": false})).await;

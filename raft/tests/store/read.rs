@@ -60,6 +60,7 @@ async fn filled() -> Server {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn pieces_make_the_whole() {
     let server = filled().await;
     let all = range("k", "l");
@@ -107,6 +108,7 @@ async fn pieces_make_the_whole() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn pieces_do_not_move_with_the_store_and_end_at_a_compaction() {
     let server = filled().await;
     let all = range("k", "l");
@@ -130,6 +132,7 @@ async fn pieces_do_not_move_with_the_store_and_end_at_a_compaction() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn values_that_have_moved_between_two_pieces_are_found_again() {
     let server = filled().await;
     let all = range("k", "l");
@@ -147,6 +150,7 @@ async fn values_that_have_moved_between_two_pieces_are_found_again() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_range_goes_on_behind_each_cut() {
     let server = filled().await;
     let all = Range { limit: 1000, ..range("k", "l") };

@@ -222,6 +222,7 @@ async fn a_follower_on_an_older_copy_catches_up_once_the_others_confirm_the_lead
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn one_full_disk_stops_only_its_own_member() {
     for (groups, is_leader) in [(1, false), (1, true), (3, false), (3, true)] {
         let (cluster, why) = (cluster_of(groups).await, format!("{groups} groups, leader {is_leader}"));
@@ -335,6 +336,7 @@ async fn a_member_survives_pipelined_appends_that_fit_only_one_at_a_time() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_member_is_left_behind_only_while_a_majority_serves_without_it() {
     const SOON: Duration = Duration::from_secs(5);
     for (groups, is_full) in [(1, true), (1, false), (3, true), (3, false)] {

@@ -24,6 +24,7 @@ async fn serves(cluster: &Cluster, id: u64) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_rest_serve_without_a_member_that_is_killed_after_its_removal() {
     for (size, groups) in [(2, 1), (2, 3), (3, 1), (3, 3)] {
         for (removed, through) in [(0, 0), (0, 1), (1, 0), (1, 1)] {

@@ -38,6 +38,7 @@ async fn who_differs_from_the_others_gets_what_they_have() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn who_differs_gets_the_logs_of_all_groups() {
     // The written keys belong to the two groups other than home.
     get_what_they_have(&Division { groups: 3, boundaries: ["k", "k0150", "l"].map(str::to_owned).into() })

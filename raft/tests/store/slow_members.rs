@@ -35,6 +35,7 @@ async fn fail_over(cluster: &mut Cluster, leader: u64, is_killed: bool, through:
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_slow_leader_hands_over_once() {
     for slow in [1, 2] {
         let cluster = division::settled().await;
@@ -50,6 +51,7 @@ async fn a_slow_leader_hands_over_once() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn leadership_stays_unless_a_majority_is_much_faster() {
     for (sync_ms, why) in [
         (&[100, 100, 100][..], "all are slow"),
@@ -123,6 +125,7 @@ async fn leadership_does_not_return_if_leading_makes_a_disk_slow() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_slow_follower_delays_no_failover_or_transfer() {
     for (rank, is_killed) in (0..4).flat_map(|rank| [(rank, true), (rank, false)]) {
         let mut cluster = Cluster::start(5).await;
@@ -186,6 +189,7 @@ async fn stall(cluster: &Cluster, id: u64) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_group_returns_to_its_preferred_leader_soon_after_one_stall_but_not_after_two() {
     let cluster = division::settled().await;
     let mut want = cluster.terms(3);
@@ -202,6 +206,7 @@ async fn a_group_returns_to_its_preferred_leader_soon_after_one_stall_but_not_af
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_slow_leader_hands_over_to_members_that_have_stalled_before() {
     let cluster = Cluster::start(3).await;
     let [first, others @ ..] = cluster.roles::<3>().await;

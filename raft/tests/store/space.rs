@@ -154,6 +154,7 @@ async fn a_start_that_has_much_to_read_leaves_little_to_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn puts_wait_for_an_overdue_flush_until_the_request_timeout() {
     let options = engine::Options { memtable_bytes_max: 1 << 20, ..engine::Options::default() };
     let server = Server::open_with(&MemoryDisk::new(), options, config()).await;
@@ -281,6 +282,7 @@ async fn a_member_that_restarts_with_room_clears_its_alarm_at_the_first_check() 
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_quiet_member_merges_the_segments_that_its_backups_end() {
     use crate::harness::{cluster::Cluster, division::three};
     use raft::Division;

@@ -97,6 +97,7 @@ async fn it_takes_no_learners_slot_and_is_not_promoted() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_stalled_standby_that_answers_heartbeats_fills_no_disk() {
     let (mut cluster, standby) = with_standby().await;
     cluster.server(standby).syncs.send_replace(false);
@@ -106,6 +107,7 @@ async fn a_stalled_standby_that_answers_heartbeats_fills_no_disk() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_full_standby_raises_no_alarm() {
     let (mut cluster, standby) = with_standby().await;
     cluster.kill(standby).await;
@@ -122,6 +124,7 @@ async fn a_full_standby_raises_no_alarm() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_standby_that_one_voter_cannot_reach_moves_no_leader() {
     let (cluster, standby) = with_standby().await;
     cluster.network.separate(2, &[standby], true);

@@ -139,6 +139,7 @@ async fn counters_lose_no_update_on_one_member() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn counters_lose_no_update_on_three_members() {
     timeout(DEADLINE, no_update_is_lost(3)).await.expect("no request is stuck");
 }

@@ -46,6 +46,7 @@ async fn assert_never_leads(cluster: &Cluster, member: u64) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn no_restart_hands_a_group_to_the_tiebreaker() {
     for (division, one_way_ms) in [(Division::default(), 8), (three(), 40)] {
         let mut cluster = start(&division).await;

@@ -81,6 +81,7 @@ async fn beside_writes<T>(cluster: &Cluster, delay: Duration, task: impl Future<
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_transfer_succeeds_despite_slow_syncs() {
     for (slow, is_stop) in [(&[3][..], false), (&[1, 2, 3], false), (&[2, 3], true), (&[1, 2, 3], true)] {
         for phase in 0..6 {

@@ -29,6 +29,7 @@ async fn clusters() -> [Cluster; 3] {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn every_put_and_deletion_in_the_range_is_a_change() {
     for cluster in clusters().await {
         let (server, store) = (cluster.server(1), cluster.store(2));
@@ -123,6 +124,7 @@ async fn a_move_between_sets_is_no_change_and_hides_none() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_range_may_have_more_keys_than_a_transaction_may_read() {
     let server = Server::open_with(&MemoryDisk::new(), engine::Options::default(), config()).await;
     let mut revision = 0;

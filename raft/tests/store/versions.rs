@@ -219,6 +219,21 @@ async fn a_raised_directory_is_rejected_below_its_version_and_restores_to_the_ol
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_responds_while_its_disk_stalls_the_raise_of_the_cluster_version() {
+    let mut cluster = start(1, &[2]).await;
+    cluster.lead(3, 0, 1).await;
+    // This holds the work that the server gives to its blocking threads.
+    cluster.server(3).disk_reads.send_replace(false);
+    restart(&mut cluster, 2, NEWEST).await;
+    tokio::time::sleep(RAISED_WITHIN).await;
+    assert_eq!(marked(cluster.disk(3)), PREVIOUS, "the member's own thread must not write the mark");
+    assert_eq!(cluster.store(3).cluster_version(), PREVIOUS);
+
+    cluster.server(3).disk_reads.send_replace(true);
+    settles_at(&cluster, &[1, 2, 3], NEWEST, "the disk works again").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cluster_that_is_held_at_the_previous_version_rejects_this_release_and_loses_nothing() {
     let mut cluster = start(3, &[1, 2, 3]).await;
     cluster.store(3).flush().await.unwrap();

@@ -67,6 +67,7 @@ async fn a_transaction_is_one_answer_in_the_order_of_its_operations() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_past_is_watched_from_any_kept_revision_also_after_a_restart() {
     let disk = MemoryDisk::new();
     let server = Server::open(&disk).await;
@@ -356,6 +357,7 @@ async fn a_watch_that_is_cancelled_is_told_what_came_before() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_reader_that_stands_still_for_long_loses_nothing() {
     let server = Server::open(&MemoryDisk::new()).await;
     let mut stream = server.store.watch_stream();

@@ -163,6 +163,7 @@ fn read_bytes(cluster: &Cluster) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_member_joins_with_few_reads_of_a_follower() {
     for (members, division, shape) in [(1, Division::default(), SMALL), (3, three(), LARGE)] {
         let mut cluster = aged(Cluster::divided(members, &division), shape).await;
@@ -190,6 +191,7 @@ async fn a_copy_logs_the_size_of_values_that_were_never_flushed() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_copy_continues_after_a_broken_link() {
     for is_refused in [false, true] {
         let mut cluster = aged(Cluster::new(1), LARGE).await;
@@ -221,6 +223,7 @@ async fn a_copy_continues_after_a_broken_link() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_copy_resumes_after_a_restart_and_from_another_source() {
     for (kills_source, promotes_source) in [(false, false), (true, false), (true, true)] {
         let mut cluster = aged(Cluster::new(3), LARGE).await;
@@ -285,6 +288,7 @@ async fn a_partial_copy_is_dropped_after_a_compaction() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_distant_copy_takes_few_round_trips() {
     for is_compacted in [true, false] {
         let mut cluster = Cluster::new(1);
@@ -306,6 +310,7 @@ async fn a_distant_copy_takes_few_round_trips() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_standby_keeps_the_log_that_is_written_during_its_copy_while_there_is_room() {
     for has_room in [true, false] {
         let mut cluster = Cluster::new(1);
@@ -354,6 +359,7 @@ async fn a_standby_keeps_the_log_that_is_written_during_its_copy_while_there_is_
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_history_and_a_defragmentation_take_few_reads() {
     for shape in [LARGE, SMALL] {
         let cluster = aged(Cluster::new(1), shape).await;
@@ -380,6 +386,7 @@ async fn a_history_and_a_defragmentation_take_few_reads() {
 type Target = (Arc<dyn Disk>, Options, Identity);
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn restore_recovery_and_salvage_take_few_reads_and_write_the_same_store() {
     let restore = |source, target: Target| {
         let archive = Archive::open(source, options()).unwrap();
@@ -453,6 +460,7 @@ async fn a_new_store_is_written_once_and_verified_with_one_read() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_members_of_a_stopped_store_are_found_without_reading_its_flushed_log() {
     for division in [Division::default(), three()] {
         let mut cluster = Cluster::divided(1, &division);

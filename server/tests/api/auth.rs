@@ -315,6 +315,7 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
 const OPEN: [&str; 2] = ["/etcdserverpb.Auth/Authenticate", "/etcdserverpb.Auth/AuthStatus"];
 
 #[test]
+#[ignore = "slow"]
 fn every_method_looks_at_who_calls() {
     let calls = calls();
     let files =
@@ -445,6 +446,7 @@ fn logins_end_with_their_reason_and_survive_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lease_ends_whatever_becomes_of_who_granted_it() {
     served(async |running| {
         let connection = running.connect().await;

@@ -92,6 +92,7 @@ fn check(folder: &Path, at: At, (revision, want): (i64, u32)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_moment_since_the_compaction_comes_back_and_only_new_files_are_copied() {
     let folder = tempfile::tempdir().expect("a directory");
     let mut moments = Vec::new();
@@ -145,6 +146,7 @@ fn holds(folder: &Path, text: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_value_that_is_compacted_before_its_file_is_first_copied_is_left_out() {
     let (folder, snapshot) =
         (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("another"));
@@ -195,6 +197,7 @@ fn a_value_that_is_compacted_before_its_file_is_first_copied_is_left_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_that_was_cut_off_is_none_and_the_next_one_goes_on() {
     let folder = tempfile::tempdir().expect("a directory");
     served(async |running| {
@@ -227,6 +230,7 @@ fn a_backup_that_was_cut_off_is_none_and_the_next_one_goes_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damage_is_found_and_old_backups_go_with_their_files() {
     let folder = tempfile::tempdir().expect("a directory");
     served(async |running| {

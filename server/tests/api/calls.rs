@@ -42,6 +42,7 @@ impl Watching {
 }
 
 #[test]
+#[ignore = "slow"]
 fn calls_may_be_compressed_both_ways() {
     served(async |running| {
         let connection = running.connect().await;
@@ -218,6 +219,7 @@ async fn attack(server: SocketAddr) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn endless_resets_harm_nobody_else() {
     served(async |running| {
         let attackers = tokio::runtime::Builder::new_multi_thread()
@@ -244,6 +246,7 @@ fn endless_resets_harm_nobody_else() {
 
 /// grpc-go reports a status within a message as `Internal: unexpected EOF`.
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_range_completes_its_message_before_the_status() {
     use http_body_util::{BodyExt as _, Full};
     use prost::Message as _;

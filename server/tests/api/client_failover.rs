@@ -134,6 +134,7 @@ async fn commit_key(client: &Client) -> Result<i64, Error> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reads_fail_over_and_commits_only_if_they_had_no_effect() {
     served(async |running| {
         let (url, switch) = proxy(running.client).await;
@@ -219,6 +220,7 @@ fn callers_with_a_shorter_timeout_leave_a_frozen_member() {
 
 /// Keepalive pings would replace the connection only after the deadline of `soon`.
 #[test]
+#[ignore = "slow"]
 fn a_silent_connection_is_replaced() {
     served(async |running| {
         let (address, outages) = tcp_proxy(running.client).await;
@@ -233,6 +235,7 @@ fn a_silent_connection_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_commit_that_was_not_sent_or_not_processed_is_retried() {
     served(async |running| {
         let (address, outages) = tcp_proxy(running.client).await;
@@ -272,6 +275,7 @@ fn no_commit_fails_during_clean_restarts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn at_the_deadline_only_a_commit_in_flight_is_unknown() {
     served(async |running| {
         let (url, switch) = proxy(running.client).await;

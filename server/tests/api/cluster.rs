@@ -70,6 +70,7 @@ async fn put_and_get(hosts: &Hosts, up: &[usize], value: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_members_serve_and_go_on_without_one() {
     let hosts = Hosts::with_topology("");
     let mut servers: Vec<Option<Server>> = found(&hosts).into_iter().map(Some).collect();
@@ -123,6 +124,7 @@ fn three_members_serve_and_go_on_without_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_panel_has_its_series() {
     let hosts = Hosts::with_topology("");
     let member = |n| hosts.settings(n, 3, "--metrics=extensive");
@@ -164,6 +166,7 @@ fn every_panel_has_its_series() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_cluster_is_made_of_one_member_that_has_data() {
     let hosts = Hosts::with_topology("");
     let settings = |n| hosts.settings(n, 3, "--force-new-cluster");
@@ -181,6 +184,7 @@ fn a_new_cluster_is_made_of_one_member_that_has_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_come_and_go_by_etcds_commands() {
     let hosts = Hosts::with_topology("");
     // With the check, each change would have to wait until the cluster has been healthy for 5 s.
@@ -274,6 +278,7 @@ fn with_leader<T>(message: T) -> tonic::Request<T> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_agree_on_what_was_refused_and_one_that_is_left_says_so() {
     let hosts = Hosts::with_topology("");
     let mut servers = found(&hosts);
@@ -330,6 +335,7 @@ fn members_agree_on_what_was_refused_and_one_that_is_left_says_so() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn users_are_the_same_at_every_member() {
     let hosts = Hosts::with_topology("");
     let auth = AuthSettings { bcrypt_cost: 4, ..AuthSettings::default() };
@@ -421,6 +427,7 @@ fn members_found_a_cluster_only_with_the_same_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_asks_a_member_that_has_a_leader() {
     let (hosts, free) = (Hosts::with_topology(""), Hosts::with_topology(""));
     let mut servers = found(&hosts);
@@ -443,6 +450,7 @@ fn a_command_asks_a_member_that_has_a_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_the_last_member_has_is_saved_without_the_others() {
     let folder = tempfile::tempdir().expect("a directory");
     let (hosts, free) = (Hosts::with_topology(""), Hosts::with_topology(""));

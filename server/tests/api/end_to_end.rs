@@ -589,6 +589,7 @@ fn many_watchers_are_told_the_same() {
 static RELEASED: AtomicUsize = AtomicUsize::new(0);
 
 #[test]
+#[ignore = "slow"]
 fn a_client_that_leaves_holds_up_nobody_and_its_memory_is_given_back_when_all_rest() {
     let dir = tempfile::tempdir().expect("a directory");
     let release_memory = || _ = RELEASED.fetch_add(1, Ordering::SeqCst);

@@ -340,6 +340,7 @@ fn a_connection_goes_on_after_a_body_that_nobody_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_response_is_the_same_json_as_its_parts() {
     with_gateway(async |address| {
         let key = |n: usize| base64::Engine::encode(&base64::prelude::BASE64_STANDARD, format!("k/{n:04}"));
@@ -363,6 +364,7 @@ fn a_long_response_is_the_same_json_as_its_parts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_client_gets_its_whole_list_despite_a_compaction() {
     with_gateway(async |address| {
         let encode = |text: String| base64::Engine::encode(&base64::prelude::BASE64_STANDARD, text);

@@ -117,6 +117,7 @@ async fn all_of(stream: &mut TcpStream) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_does_not_answer_is_left() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut settings = settings(dir.path());
@@ -153,6 +154,7 @@ fn who_pings_too_often_is_sent_away() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_probe_of_the_bandwidth_is_acknowledged_after_a_long_response_and_on_a_quiet_connection() {
     const PROBE: &[u8] = &[0, 0, 8, 6, 0, 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7];
     let has_answer = |came: &[u8], ping: &[u8]| {

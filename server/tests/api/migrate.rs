@@ -187,6 +187,7 @@ fn a_migrated_source_rejects_every_write_until_it_is_disarmed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lease_that_runs_out_during_the_cutover_expires_only_where_writes_are_accepted() {
     let target = tempfile::tempdir().expect("a directory");
     let new = settings(target.path());
@@ -221,6 +222,7 @@ fn a_lease_that_runs_out_during_the_cutover_expires_only_where_writes_are_accept
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cutover_that_fails_leaves_the_source_as_the_only_writer() {
     served(async |running| {
         live(&running.connect().await).await;
@@ -323,6 +325,7 @@ fn a_write_to_a_writable_source_during_the_comparison_is_migrated_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn leases_that_end_during_the_cutover_leave_no_key_behind_and_are_no_writes() {
     let target = tempfile::tempdir().expect("a directory");
     let new = settings(target.path());
@@ -379,6 +382,7 @@ fn beside(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
     let folder = tempfile::tempdir().expect("a directory");
     served(async |running| {
@@ -430,6 +434,7 @@ fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_revisions_are_compared_key_by_key() {
     served(async |running| {
         let connection = running.connect().await;

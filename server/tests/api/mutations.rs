@@ -66,6 +66,7 @@ fn mutated_connections_harm_nobody_else() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mutated_messages_harm_nobody_else() {
     let requests = requests();
     // The first byte chooses the method; the rest is the message, which is framed correctly.

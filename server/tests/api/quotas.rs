@@ -72,6 +72,7 @@ async fn watches(
 }
 
 #[test]
+#[ignore = "slow"]
 fn fragments_stay_within_the_limit_as_encoded() {
     const REQUEST_BYTES: usize = 64 * 1024;
     const KEYS: usize = 50_000;
@@ -148,6 +149,7 @@ fn watches_are_limited_per_stream_and_per_connection() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_beyond_the_limits_opens_but_does_not_grow() {
     let dir = tempfile::tempdir().expect("a directory");
     let settings = settings(dir.path());

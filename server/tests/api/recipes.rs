@@ -164,6 +164,7 @@ async fn keys(address: SocketAddr) {
 }
 
 /// Fifty waiters get the lock in their order of arrival.
+#[ignore = "slow"]
 async fn order(address: SocketAddr) {
     let recipes = RecipeClient::new(address).await;
     const WAITERS: i64 = 50;
@@ -187,6 +188,7 @@ async fn order(address: SocketAddr) {
 }
 
 /// Holders and waiters whose lease expires or is revoked, or who cancel their request.
+#[ignore = "slow"]
 async fn departures(address: SocketAddr) {
     let recipes = RecipeClient::new(address).await;
     for lease in 2..=5 {

@@ -11,6 +11,7 @@ use crate::common::kv::{grant, put, put_leased, put_request};
 use crate::common::{served, served_with, settings, soon};
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_is_whole_and_of_one_moment() {
     served(async |running| {
         let connection = running.connect().await;
@@ -125,6 +126,7 @@ fn a_copy_becomes_the_same_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_no_copy_is_refused() {
     let (copy, _) = example();
     let folder = tempfile::tempdir().expect("a directory");

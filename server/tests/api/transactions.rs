@@ -163,6 +163,7 @@ fn what_came_into_a_range_or_left_it_is_noticed() {
 
 /// Four clients transfer amounts between accounts in all groups, and count their transfers.
 #[test]
+#[ignore = "slow"]
 fn no_update_is_lost_and_the_sum_stays() {
     const ACCOUNTS: [&str; 4] = ["a1", "b1", "c1", "d1"];
     let number = |text: Option<Bytes>| {

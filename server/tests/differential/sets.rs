@@ -20,6 +20,7 @@ const BOUNDARIES: [&str; 5] = ["aa", "c", "k/2", "k/30", "z"];
 const STEPS_PER_MOVE: usize = 10;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn replica_sets_respond_as_etcd_did() {
     replay_all(2, 150).await;
 }

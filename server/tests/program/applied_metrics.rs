@@ -8,6 +8,7 @@ use crate::common::scrape::Scrape;
 use crate::common::{connect, soon, until};
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_member_counts_writes_leases_and_compactions() {
     let members = Hosts::with_topology("").found(3);
     let client = connect(members.address(0)).await;

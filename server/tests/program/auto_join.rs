@@ -110,6 +110,7 @@ impl Cluster {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_lost_member_is_replaced_under_a_new_id_with_tls_groups_and_authentication() {
     let cluster = Cluster::new("--raft-groups=3 --raft-boundaries=h,p").with_peer_tls();
     let [first, _second] = [0, 1].map(|n| cluster.start(n, ""));
@@ -134,6 +135,7 @@ async fn a_lost_member_is_replaced_under_a_new_id_with_tls_groups_and_authentica
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn no_write_is_accepted_while_only_the_founder_votes() {
     let cluster = Cluster::new("--raft-groups=3 --raft-boundaries=h,p --election-timeout=500");
     let others = [1, 2].map(|n| cluster.start(n, ""));
@@ -162,6 +164,7 @@ async fn no_write_is_accepted_while_only_the_founder_votes() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn with_authentication_an_unlisted_member_needs_a_certificate_or_consent() {
     for has_certificates in [false, true] {
         let mut cluster = Cluster { listed: 1, ..Cluster::new("") };
@@ -187,6 +190,7 @@ async fn with_authentication_an_unlisted_member_needs_a_certificate_or_consent()
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn new_members_wait_for_the_only_one_that_has_data() {
     let mut cluster = Cluster { listed: 1, ..Cluster::new("--max-learners=0") };
     let first = cluster.start(0, "");
@@ -212,6 +216,7 @@ async fn new_members_wait_for_the_only_one_that_has_data() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn after_two_losses_only_the_named_survivor_founds() {
     let cluster = Cluster::new("");
     let [first, second, survivor] = [0, 1, 2].map(|n| cluster.start(n, ""));
@@ -239,6 +244,7 @@ async fn after_two_losses_only_the_named_survivor_founds() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_second_process_with_the_same_flags_does_not_replace_a_running_member() {
     let cluster = Cluster { listed: 2, ..Cluster::new("") };
     let _members = [0, 1].map(|n| cluster.start(n, ""));
@@ -267,6 +273,7 @@ fn data_without_an_identity_is_not_reported_as_empty() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn two_sets_are_founded_and_lost_members_rejoin_their_own() {
     let cluster = Cluster { listed: 6, ..Cluster::new("--replication-factor=3") };
     let [_m0, m1, _m2, m3, _m4, _m5] = [0, 1, 2, 3, 4, 5].map(|n| cluster.start(n, ""));

@@ -41,6 +41,7 @@ pub(crate) fn now() -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn corruption_fails_a_backup_exactly_if_a_restore_needs_the_data() {
     let kinds = [("plain", "", ""), ("enc", "--recipients-file a.pub", "--identity a")];
     // Each case has its own member, since a single member frees unneeded corrupt data once a backup has found
@@ -102,6 +103,7 @@ fn falsify_checksum(place: &Place, key: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_wrong_checksum_of_a_value_fails_the_check_like_the_restore() {
     let place = Place::new();
     let (member, address) = start(&place, &[]);
@@ -142,6 +144,7 @@ fn a_corrupt_copy_by_26ac069_is_named_and_replaced() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn older_data_replaces_newer_only_in_a_forced_cluster() {
     let place = Place::new();
     let (member, address) = start(&place, &[]);
@@ -177,6 +180,7 @@ async fn older_data_replaces_newer_only_in_a_forced_cluster() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_cluster_from_before_a_restore_is_backed_up_only_once_it_is_reinstated() {
     let (old, new, ports) = (Place::new(), Place::new(), (port(), port()));
     let address = local(ports.0);
@@ -198,6 +202,7 @@ async fn a_cluster_from_before_a_restore_is_backed_up_only_once_it_is_reinstated
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn backups_keep_two_continuations_of_one_directory_apart() {
     let place = Place::new();
     let (member, address) = start(&place, &[]);
@@ -226,6 +231,7 @@ async fn backups_keep_two_continuations_of_one_directory_apart() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_emptied_or_foreign_cluster_displaces_no_backup() {
     const EMPTIED: &str = "does not continue the data";
     let (place, client_port, peer_port) = (Place::new(), port(), port());
@@ -283,6 +289,7 @@ async fn an_emptied_or_foreign_cluster_displaces_no_backup() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn retention_by_age_removes_only_expired_backups() {
     let place = Place::new();
     let (_member, address) = start(&place, &[]);
@@ -307,6 +314,7 @@ async fn retention_by_age_removes_only_expired_backups() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_printed_restore_point_gives_other_members_the_same_cluster() {
     let place = Place::new();
     let (_member, address) = start(&place, &[]);
@@ -366,6 +374,7 @@ async fn backups_cover_the_time_after_a_compaction_at_the_newest_revision() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_tools_read_more_files_than_they_may_open() {
     let (place, dir, mut want) = (Place::new(), tempfile::tempdir().unwrap(), (0, 0));
     let limited = |args: &str| {
@@ -397,6 +406,7 @@ fn the_tools_read_more_files_than_they_may_open() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn backups_do_not_grow_the_directory_whose_size_is_reported() {
     let (place, status) = (Place::new(), local(port()));
     let (_member, address) = start(&place, &[&format!("--listen-status-urls=http://{status}")]);

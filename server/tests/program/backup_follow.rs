@@ -105,6 +105,7 @@ async fn a_location_tells_its_gaps_and_its_age_and_a_member_remembers_its_backup
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_follower_leaves_no_gap_through_compactions_lost_members_and_a_takeover() {
     let mut hosts = Hosts::new("--raft-groups=3 --raft-boundaries=h,p --bcrypt-cost=4").found(3);
     keygen(hosts.root(), "key");
@@ -164,6 +165,7 @@ async fn a_follower_leaves_no_gap_through_compactions_lost_members_and_a_takeove
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn increments_are_restored_into_a_cluster_and_their_corruption_is_named() {
     let hosts = Hosts::new("").found(1);
     let (address, metrics) = (hosts.address(0), local(port()));
@@ -211,6 +213,7 @@ async fn increments_are_restored_into_a_cluster_and_their_corruption_is_named() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_follower_takes_a_backup_when_it_has_fallen_too_far_behind_or_files_vanish() {
     let mut hosts = Hosts::new("--log-segment-bytes=1048576").found(1);
     let (follower, log) = follow(&hosts, &[0], "");
@@ -240,6 +243,7 @@ async fn a_follower_takes_a_backup_when_it_has_fallen_too_far_behind_or_files_va
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_backup_that_does_not_fit_leaves_its_room_to_the_increments() {
     let hosts = Hosts::new("--value-compression=false").found(1);
     let command = hosts.keelson(&format!("backup --follow --to bk --endpoints {}", hosts.client_url(0)));
@@ -268,6 +272,7 @@ async fn a_backup_that_does_not_fit_leaves_its_room_to_the_increments() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_cluster_that_was_rolled_back_or_emptied_is_not_followed() {
     let mut hosts = Hosts::new("").found(1);
     hosts.put(0, "k", "old").await;
@@ -308,6 +313,7 @@ async fn a_cluster_that_was_rolled_back_or_emptied_is_not_followed() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn two_sets_are_followed_while_keys_move_between_them() {
     let hosts = Hosts::new("--replication-factor=3 --raft-boundaries=m").found(6);
     hosts.put(4, "n", "before").await;

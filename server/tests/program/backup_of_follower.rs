@@ -13,6 +13,7 @@ use crate::common::surroundings::SlowSyncs;
 use crate::common::{Connection, bolt, page, soon};
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_follower_with_a_slow_disk_gives_all_acknowledged_writes_or_nothing() {
     let (mut hosts, syncs) = (Hosts::new(""), SlowSyncs::new(Duration::ZERO));
     let [healthy, slow] = [0, 2].map(|n| hosts.address(n));

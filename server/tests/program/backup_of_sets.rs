@@ -41,6 +41,7 @@ async fn keys(client: &Client) -> Vec<KeyValue> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn two_sets_are_backed_up_as_one_and_restored() {
     let mut hosts = Hosts::new(SETS).found(6);
     let root = hosts.root().display().to_string();

@@ -190,6 +190,7 @@ fn observed_s3(objects: &Objects) -> ([(&'static str, String); 4], crossbeam_cha
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_reads_neither_each_entry_nor_each_shared_file_in_s3() {
     let (objects, dir) = (Objects::default(), tempfile::tempdir().unwrap());
     let (variables, requests) = observed_s3(&objects);

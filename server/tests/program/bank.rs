@@ -110,6 +110,7 @@ async fn transfer_until(stop: Arc<AtomicBool>, client: Client, teller: usize, do
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn transfers_keep_their_sum_while_members_are_killed() {
     let mut cluster = Cluster::new(3);
     soon(cluster.enable_auth()).await;

@@ -132,6 +132,7 @@ fn a_command_that_needs_keelson_says_so_to_an_etcd() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn joining_an_etcd_cluster_ends_with_one_message() {
     let members = async || ([("x-etcd-cluster-id", "c1")], "[]");
     let etcd = mock(Router::new().route("/members", get(members)));

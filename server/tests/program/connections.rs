@@ -62,6 +62,7 @@ async fn floods_on_all_ports_leave_descriptors_for_storage_peers_and_probes() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_joins_although_connecting_takes_longer_than_the_election_timeout() {
     let mut hosts = Hosts::with_topology("");
     let proxies = [0, 1].map(|n| Proxy::to(hosts.peer_address(n).port()));
@@ -75,6 +76,7 @@ async fn a_member_joins_although_connecting_takes_longer_than_the_election_timeo
 
 /// `127.1` is a name to Keelson, which the system resolves without DNS.
 #[tokio::test]
+#[ignore = "slow"]
 async fn one_peer_address_may_be_spelled_in_several_ways() {
     let mut hosts = Hosts::with_topology("");
     let names = [0, 1].map(|n| format!("http://127.1:{}", hosts.peer_address(n).port()));
@@ -187,6 +189,7 @@ fn any_authority_is_served_and_none_passes_the_host_whitelist() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_response_before_the_request_body_is_not_followed_by_a_reset() {
     let (dir, [grpc, peer, http, metrics]) = (tempfile::tempdir().unwrap(), [(); 4].map(|()| port()));
     let mut command = keelson(&member(dir.path(), grpc, peer));

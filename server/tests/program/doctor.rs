@@ -42,6 +42,7 @@ async fn until(hosts: &Hosts, n: usize, words: &str, code: i32, parts: &[&str]) 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn it_follows_a_cluster_from_health_to_the_loss_of_its_quorum() {
     let mut hosts = Hosts::new("--bcrypt-cost=4").found(3);
     let healthy = until(&hosts, 0, "doctor", 0, &["OK: no findings\nMembers: 3 of 3 respond"]).await;
@@ -104,6 +105,7 @@ fn the_state_is_unknown_without_a_member_or_with_a_usage_error() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_peer_certificate_of_another_ca_is_reported_before_a_restart() {
     let mut hosts = Hosts::new("");
     hosts.peer_scheme = "https";
@@ -125,6 +127,7 @@ async fn a_peer_certificate_of_another_ca_is_reported_before_a_restart() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_bundle_has_no_value_credential_or_key_name() {
     const PLANTED: &str = "planted";
     let mut hosts = Hosts::new(

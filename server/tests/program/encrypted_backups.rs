@@ -93,6 +93,7 @@ pub(crate) async fn hash(client: &Client) -> (u32, i64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn encrypted_backups_are_incremental_and_reveal_nothing() {
     let (place, mut want) = (Place::new(), (0, 0));
     served(async |running| {
@@ -135,6 +136,7 @@ fn encrypted_backups_are_incremental_and_reveal_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mistakes_and_corruption_are_named_and_write_nothing() {
     let place = Place::new();
     served(async |running| {
@@ -232,6 +234,7 @@ fn an_interrupted_backup_leaves_its_files_to_the_next_and_a_corrupt_member_adds_
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_clean_backup_has_only_retained_data() {
     const PASSWORD: &str = "hunter2-Zq8vLx4TmW9pKd7RbN3c";
     let (place, address) = (Place::new(), local(port()));

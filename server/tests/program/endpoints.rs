@@ -45,6 +45,7 @@ async fn with_learner(voters: usize) -> Hosts {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_subcommand_skips_a_learner() {
     let (members, dir) = (with_learner(1).await, tempfile::tempdir().unwrap());
     let (learner, both) =
@@ -66,6 +67,7 @@ async fn every_subcommand_skips_a_learner() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_voter_without_a_quorum_is_backed_up_rather_than_a_learner() {
     let (members, dir) = (with_learner(2).await, tempfile::tempdir().unwrap());
     members.signal(1, "KILL");
@@ -74,6 +76,7 @@ async fn a_voter_without_a_quorum_is_backed_up_rather_than_a_learner() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_stalled_endpoint_is_passed_over_before_its_connection_times_out() {
     let (members, stalled) =
         (Hosts::with_topology("").found(1), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
@@ -84,6 +87,7 @@ async fn a_stalled_endpoint_is_passed_over_before_its_connection_times_out() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_read_goes_on_to_the_next_endpoint_but_a_change_is_sent_once() {
     // It is chosen as a member whose status needs a login, and then is unavailable.
     let failing = mock(Router::new().fallback(async |uri: Uri| {

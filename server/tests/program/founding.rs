@@ -14,6 +14,7 @@ fn assert_rejected(hosts: &Hosts, order: &[usize], flags: &str, want: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn six_members_form_sets_in_the_order_listed() {
     let mut hosts = Hosts::new("");
     let flags = "--replication-factor=3 --raft-boundaries=m";

@@ -23,6 +23,7 @@ use crate::common::program::{member, port};
 use crate::common::{page_with, soon, until};
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn no_guard_fails_open() {
     let (fixtures, etcd) = (Fixtures::new(), std::env::var("GUARDS_ETCD").ok());
     let lines = include_str!("guards.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));

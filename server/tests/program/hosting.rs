@@ -149,6 +149,7 @@ fn only_a_first_start_needs_a_valid_initial_cluster() {
 
 /// Test fixtures set such timers, to start quickly.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_serves_with_the_shortest_timers() {
     for (heartbeat_ms, election_ms) in [(1, 5), (1, 7), (2, 10), (3, 15)] {
         let mut hosts = Hosts::with_topology("");

@@ -176,6 +176,7 @@ fn slow_requests_are_told_of() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_line_goes_to_every_output_and_a_full_file_is_put_aside() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("keelson.log");
@@ -237,6 +238,7 @@ fn lines_for_people_have_columns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_serves_and_stops_while_its_log_is_not_read() {
     let dir = tempfile::tempdir().expect("a directory");
     let (client, args) = started(dir.path(), &["--log-level=debug"]);

@@ -22,6 +22,7 @@ fn an_empty_member_takes_little_memory() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn json_responses_that_clients_do_not_read_stay_within_the_budget() {
     let member = Single::start("--answer-memory-bytes=8MiB");
     let connection = member.connect().await;

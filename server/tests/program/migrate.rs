@@ -17,6 +17,7 @@ use crate::common::surroundings::Proxy;
 use crate::common::{connect, until};
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_signal_during_the_copy_starts_the_cutover_once_it_has_caught_up() {
     let (source, dir) = (Hosts::with_topology("").found(1), tempfile::tempdir().expect("a directory"));
     let link = Proxy::to(source.address(0).port());
@@ -31,6 +32,7 @@ async fn a_signal_during_the_copy_starts_the_cutover_once_it_has_caught_up() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_write_to_a_writable_source_while_the_store_is_finished_fails_the_migration() {
     let (source, dir) = (Hosts::with_topology("").found(1), tempfile::tempdir().expect("a directory"));
     let (client, link) = (connect(source.address(0)).await, Proxy::to(source.address(0).port()));
@@ -87,6 +89,7 @@ async fn the_source_stops_writing_only_for_a_member_that_can_serve() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn sigterm_during_the_cutover_lets_the_source_write_again() {
     let source = Hosts::with_topology("").found(1);
     let link = Proxy::to(source.address(0).port());

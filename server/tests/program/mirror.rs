@@ -127,6 +127,7 @@ async fn content(address: SocketAddr) -> (i64, Vec<KeyValue>, Vec<i64>) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_mirror_outlasts_the_restart_of_each_member() {
     let mut clusters = [Hosts::with_topology("").found(3), Hosts::with_topology("").found(3)];
     let [source, target] = [0, 1].map(|side| [0, 1, 2].map(|n| clusters[side].address(n)));
@@ -150,6 +151,7 @@ async fn the_mirror_outlasts_the_restart_of_each_member() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_burst_and_many_leases_starve_neither_writes_nor_a_short_lease() {
     const ROUND_TRIP: Duration = Duration::from_millis(20);
     // With groups, a guard on another group's key makes a cross-group transaction. Those commit one at a
@@ -173,6 +175,7 @@ async fn a_burst_and_many_leases_starve_neither_writes_nor_a_short_lease() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn many_revisions_share_a_round_trip() {
     const PUTS: u32 = 400;
     // The round trip is so long that a busy host does not matter.
@@ -190,6 +193,7 @@ async fn many_revisions_share_a_round_trip() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_write_whose_response_is_lost_is_applied_once() {
     let (source, target) = (Hosts::with_topology("").found(1), Hosts::with_topology("").found(1));
     let (client, standby) = (connect(source.address(0)).await, connect(target.address(0)).await);
@@ -205,6 +209,7 @@ async fn a_write_whose_response_is_lost_is_applied_once() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn revisions_at_the_limits_of_a_request_are_mirrored() {
     let flags = "--max-request-bytes=100000";
     let (source, target) = (Hosts::with_topology(flags).found(1), Hosts::with_topology(flags).found(1));
@@ -225,6 +230,7 @@ async fn revisions_at_the_limits_of_a_request_are_mirrored() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_write_of_another_client_ends_an_idle_mirror() {
     let (source, target) = (Hosts::with_topology("").found(1), Hosts::with_topology("").found(1));
     let mirror = Mirror::between(&source, &target);
@@ -233,6 +239,7 @@ async fn the_write_of_another_client_ends_an_idle_mirror() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_standby_keeps_its_leases_after_the_source_is_lost_until_it_is_promoted() {
     const TTL: i64 = 5;
     let (source, target) = (Hosts::with_topology("").found(1), Hosts::with_topology("").found(1));

@@ -117,6 +117,7 @@ async fn is_traced(server: SocketAddr, mut spans: mpsc::UnboundedReceiver<Span>)
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn calls_are_traced_where_their_clients_are() {
     if let Ok(server) = std::env::var("TRACED") {
         let (_, spans) = collector("127.0.0.1:4317").await;

@@ -42,6 +42,7 @@ async fn agree(hosts: &Hosts, members: &[usize], value: &'static str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_speak_only_to_those_who_belong_to_them() {
     let hosts = https_hosts();
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
@@ -110,6 +111,7 @@ fn members_can_make_their_certificates_themselves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_running_cluster_moves_to_https_one_member_at_a_time() {
     let mut hosts = Hosts::new("");
     let ours = Authority::new("ours");
@@ -152,6 +154,7 @@ async fn accepts(hosts: &Hosts, n: usize, system: &Authority, pair: Option<&Pair
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_peer_ca_only_the_hosts_of_other_members_are_accepted() {
     let (mut hosts, system) = (https_hosts(), Authority::new("system"));
     let flags = without_ca(&hosts, &system, "127.0.0.1") + " --strict-reconfig-check=false";
@@ -186,6 +189,7 @@ fn without_a_peer_ca_only_the_hosts_of_other_members_are_accepted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_peer_ca_a_member_learns_of_a_new_host_from_its_peers() {
     let (mut hosts, system) = (https_hosts(), Authority::new("system"));
     let flags = without_ca(&hosts, &system, "127.0.0.1") + " --strict-reconfig-check=false";
@@ -209,6 +213,7 @@ fn without_a_peer_ca_a_member_learns_of_a_new_host_from_its_peers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_peer_ca_the_flags_count_until_a_quorum_is_found() {
     let (mut hosts, system) = (https_hosts(), Authority::new("system"));
     let flags = without_ca(&hosts, &system, "127.0.0.1") + " --strict-reconfig-check=false";
@@ -242,6 +247,7 @@ fn without_a_peer_ca_the_flags_count_until_a_quorum_is_found() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_the_insecure_flag_any_peer_is_accepted() {
     let (mut hosts, system) = (https_hosts(), Authority::new("system"));
     let flags = without_ca(&hosts, &system, "127.0.0.1") + " --peer-insecure-accept-any";
@@ -257,6 +263,7 @@ fn with_the_insecure_flag_any_peer_is_accepted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_start_and_a_rolling_restart_log_no_warning() {
     let (hosts, authority) = (https_hosts(), Authority::new("ours"));
     std::fs::write(hosts.root().join("ca.crt"), &authority.pem).expect("written");

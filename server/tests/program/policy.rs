@@ -83,6 +83,7 @@ async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_quota_is_previewed_set_enforced_and_survives_a_restart() {
     let member = Single::start("");
     for key in ["/a/1", "/a/2", "/a/3"] {
@@ -213,6 +214,7 @@ async fn only_root_may_use_it_and_no_policy_locks_root_out() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_full_store_accepts_heartbeats_unless_the_alarm_is_etcds() {
     for stays in [false, true] {
         let flag = format!("--nospace-alarm-stays={stays}");

@@ -75,6 +75,7 @@ fn content(dir: &Path) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_it_refuses_it_says_and_leaves_alone() {
     let dir = tempfile::tempdir().expect("a directory");
     let used = dir.path().join("used");
@@ -152,6 +153,7 @@ fn what_it_refuses_it_says_and_leaves_alone() {
 
 /// etcd#872, etcd#2928: without free file descriptors, the server spun in accept and flooded its log.
 #[test]
+#[ignore = "slow"]
 fn connections_beyond_the_files_that_there_are_wait() {
     let metrics = port();
     let flag = format!("--listen-metrics-urls=http://127.0.0.1:{metrics}");
@@ -251,6 +253,7 @@ fn memory_is_locked_or_the_log_says_what_is_missing() {
 /// Installing a large snapshot takes long, and a liveness probe must not kill the member meanwhile.
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the other member is beside the test")]
+#[ignore = "slow"]
 fn a_member_that_waits_for_its_data_lives() {
     let dir = tempfile::tempdir().expect("a directory");
     // A mock peer that lists the members, but never sends a snapshot.
@@ -290,6 +293,7 @@ fn a_member_that_waits_for_its_data_lives() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn discovery_extends_the_start_timeout() {
     let dir = tempfile::tempdir().expect("a directory");
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");

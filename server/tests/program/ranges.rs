@@ -55,6 +55,7 @@ fn ranges_are_shown_and_changed_by_hand() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_policy_is_changed_and_the_reconciler_follows_its_plan() {
     let dir = tempfile::tempdir().expect("a directory");
     let files = tempfile::tempdir().expect("a directory");

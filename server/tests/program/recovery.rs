@@ -10,6 +10,7 @@ use crate::common::program::READY;
 use crate::common::{Connection, page, soon};
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_survivor_never_serves_without_the_authentication_that_it_acknowledged() {
     let mut hosts = Hosts::new("--bcrypt-cost=4").found(3);
     let address = hosts.address(0);

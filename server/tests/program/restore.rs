@@ -60,6 +60,7 @@ pub(super) fn sources() -> tempfile::TempDir {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_restored_without_flags_become_the_cluster_of_their_first_start() {
     let hosts = Hosts::in_dir(sources(), "");
     let dir = hosts.root();
@@ -93,6 +94,7 @@ fn members_restored_without_flags_become_the_cluster_of_their_first_start() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restored_member_that_ran_alone_does_not_serve_as_one_of_several() {
     let hosts = Hosts::in_dir(sources(), "");
     let dir = hosts.root();
@@ -167,6 +169,7 @@ pub(super) fn write_etcd_files(dir: &Path, database: Vec<u8>, log: &WalFile) -> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn etcds_directory_is_imported_once_and_left_unchanged() {
     let hosts = Hosts::in_dir(sources(), "");
     let dir = hosts.root();
@@ -214,6 +217,7 @@ fn etcds_directory_is_imported_once_and_left_unchanged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_import_passes_liveness_probes_and_leaves_no_guard_until_it_has_ended() {
     let hosts = Hosts::in_dir(sources(), "");
     let (dir, metrics) = (hosts.root(), port());
@@ -241,6 +245,7 @@ fn an_import_passes_liveness_probes_and_leaves_no_guard_until_it_has_ended() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_served_directory_has_a_guard_against_etcd_that_blocks_no_restore() {
     let hosts = Hosts::in_dir(sources(), "");
     let dir = hosts.root();

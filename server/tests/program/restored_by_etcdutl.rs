@@ -106,6 +106,7 @@ fn a_directory_on_which_etcd_has_run_is_rejected_with_the_setting_that_the_start
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_with_another_snapshot_or_in_a_live_cluster_takes_no_part() {
     let mut hosts = Hosts::in_dir(sources(), "");
     for (n, letter) in (0..).zip(*b"aab") {

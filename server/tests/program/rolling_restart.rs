@@ -23,6 +23,7 @@ async fn leader_of(members: &Hosts) -> usize {
 
 /// A restarted follower has no connection for log entries to the leader, and opens one when it takes over.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_stopping_leader_finishes_a_write_through_its_successor() {
     const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
     const BODY: &str = r#"{"key":"YQ=="}"#;

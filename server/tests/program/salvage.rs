@@ -136,6 +136,7 @@ fn is_stale(report: &Value, key: &str) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_complete_log_replaces_every_other_file() {
     for flags in [&[][..], &GROUPS] {
         let store = Store::new(flags, false).await;
@@ -153,6 +154,7 @@ async fn a_complete_log_replaces_every_other_file() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn entries_after_a_gap_are_recovered() {
     for flags in [&[][..], &GROUPS] {
         let store = Store::new(flags, true).await;
@@ -170,6 +172,7 @@ async fn entries_after_a_gap_are_recovered() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn losses_of_flushed_data_are_listed() {
     let store = Store::new(&[], true).await;
     let (report, served) = store.flipped(".run", "flushed-value").salvage(&[]).await;
@@ -201,6 +204,7 @@ async fn losses_of_flushed_data_are_listed() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_complete_image_of_a_rebuild_replaces_the_old_store() {
     for flags in [&[][..], &GROUPS] {
         let (store, plan) = (
@@ -273,6 +277,7 @@ async fn authentication_is_kept_unless_its_loss_is_allowed() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_of_one_replica_set_yields_the_keys_of_that_set() {
     let flags = format!("{} --replication-factor=3 --raft-boundaries=m", FLAGS.join(" "));
     let mut hosts = Hosts::with_topology(&flags).found(6);

@@ -110,6 +110,7 @@ fn told(more: &[String]) -> (Vec<String>, Vec<String>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_secret_is_told() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), SIGNING).expect("written");

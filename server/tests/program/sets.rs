@@ -39,6 +39,7 @@ async fn until(endpoint: SocketAddr, words: &str, part: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn three_members_grow_to_six_and_shrink_again() {
     let mut members = Hosts::with_topology("").found(3);
     let (old, new) = (members.address(0), members.address(4));

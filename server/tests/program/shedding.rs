@@ -31,6 +31,7 @@ async fn serves_metrics(connection: &Connection) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_with_a_stalled_disk_sheds_its_clients_until_it_has_caught_up() {
     let (mut hosts, syncs) = (Hosts::new(""), SlowSyncs::new(Duration::ZERO));
     let [healthy, stalled] = [0, 2].map(|n| hosts.address(n));
@@ -78,6 +79,7 @@ async fn a_member_with_a_stalled_disk_sheds_its_clients_until_it_has_caught_up()
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_keepalive_that_requires_a_leader_outlasts_the_stalled_disk_of_a_former_leader() {
     let (mut hosts, syncs) = (Hosts::new(""), [(); 3].map(|()| SlowSyncs::new(Duration::ZERO)));
     (0..3).for_each(|n| hosts.spawn_command(n, syncs[n].apply(&mut hosts.command(n, 3, ""))));

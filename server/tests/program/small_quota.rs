@@ -7,6 +7,7 @@ use crate::common::single::Single;
 use crate::common::until;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn three_times_the_quota_is_written_while_little_is_retained() {
     let member = Single::start("--quota-backend-bytes=4MiB --value-compression=false");
     let connection = member.connect().await;

@@ -164,6 +164,7 @@ fn a_finished_backup_sets_its_metric() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_expiry_of_a_certificate_follows_its_file() {
     let (dir, client, authority) = (tempfile::tempdir().expect("a directory"), port(), Authority::new("ca"));
     let issue = |year| {

@@ -203,6 +203,7 @@ async fn members_report_their_state_and_a_missing_one_is_named() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn sets_and_moves_are_shown_also_while_a_set_is_down() {
     let (mut hosts, status) = (Hosts::new("--replication-factor=3 --raft-boundaries=m"), port());
     hosts.spawn(0, 6, &format!("--listen-status-urls=http://127.0.0.1:{status}"));

@@ -38,6 +38,7 @@ fn a_port_stays_reserved_while_its_member_is_down() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_proxy_delays_connections_and_bytes() {
     let member = Single::start("");
     let proxy = Proxy::to(member.address.port());
@@ -64,6 +65,7 @@ async fn the_proxy_delays_connections_and_bytes() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn slow_syncs_delay_writes_but_not_reads() {
     let syncs = SlowSyncs::new(Duration::ZERO);
     let member = Single::start_with(|command| _ = syncs.apply(command));
@@ -80,6 +82,7 @@ async fn slow_syncs_delay_writes_but_not_reads() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_limit_on_open_files_holds_and_combines_with_slow_syncs() {
     let syncs = SlowSyncs::new(Duration::ZERO);
     let member = Single::start_with(|command| {

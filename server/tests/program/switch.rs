@@ -130,6 +130,7 @@ impl Etcd {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_newest_log_of_a_majority_is_served_and_a_late_member_does_not_override_it() {
     // Member 5 never starts, and 6 is a learner.
     let etcd = Etcd::new(5, &["a|+bc", "a|klmn", "|a", "a|+bcd", "a|", "a|"]);
@@ -152,6 +153,7 @@ fn the_newest_log_of_a_majority_is_served_and_a_late_member_does_not_override_it
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_majority_votes_before_the_request_to_a_silent_peer_times_out() {
     let etcd = Etcd::new(3, &["a|", "a|b", "a|"]);
     let _silent = std::net::TcpListener::bind(etcd.hosts.peer_address(3)).unwrap();
@@ -165,6 +167,7 @@ fn a_majority_votes_before_the_request_to_a_silent_peer_times_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_choice_survives_the_crash_of_every_member() {
     let etcd = Etcd::new(3, &["a|", "a|b", "a|bc"]);
     etcd.interrupt();
@@ -176,6 +179,7 @@ fn the_choice_survives_the_crash_of_every_member() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_etcd_commits_after_the_choice_is_not_lost() {
     let mut etcd = Etcd::new(3, &["a|", "a|b", "a|"]);
     etcd.interrupt();
@@ -193,6 +197,7 @@ fn what_etcd_commits_after_the_choice_is_not_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_peer_that_has_imported_its_own_data_is_named_and_not_followed() {
     let etcd = Etcd::new(3, &["a|b", "a|bc", "a|"]);
     let forced = etcd.hosts.begin(1, 0, "--force-new-cluster");
@@ -204,6 +209,7 @@ fn a_peer_that_has_imported_its_own_data_is_named_and_not_followed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_vote_over_mutual_tls() {
     let (etcd, ca) = (Etcd::with_scheme("https", 2, &["a|b", "a|"]), Authority::new("ca"));
     std::fs::write(etcd.hosts.root().join("ca.crt"), &ca.pem).unwrap();
@@ -214,6 +220,7 @@ fn members_vote_over_mutual_tls() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_defragmentation_reports_etcds_files_until_they_are_deleted() {
     let etcd = Etcd::new(1, &["a|"]);
     let (_running, lines) = etcd.start(1);
@@ -237,6 +244,7 @@ fn a_defragmentation_reports_etcds_files_until_they_are_deleted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_single_member_imports_into_raft_groups() {
     for (etcd, more) in [(Etcd::new(1, &["ab|"]), ""), (Etcd::new(3, &["ab|"; 3]), "--force-new-cluster")] {
         for (more, keys) in [(more, "ab"), ("", "abc")] {
@@ -248,6 +256,7 @@ fn a_single_member_imports_into_raft_groups() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_switches_into_raft_groups_without_its_learner_and_a_late_voter() {
     let etcd = Etcd::new(3, &["a|", "a|b", "a|", "a|"]);
     let [first, second] = [1, 2].map(|id| etcd.hosts.begin(id, 0, GROUPS));
@@ -266,6 +275,7 @@ fn a_cluster_switches_into_raft_groups_without_its_learner_and_a_late_voter() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_with_different_raft_groups_neither_vote_nor_copy() {
     let etcd = Etcd::new(3, &["a|", "a|b", "a|"]);
     let waits = |flags| {

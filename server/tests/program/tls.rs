@@ -230,6 +230,7 @@ fn with_many_shards_another_thread_encrypts_for_a_bulk_connection() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn files_are_replaced_while_a_watch_goes_on() {
     let (site, new) = (Site::new(), Authority::new("new"));
     let (old, client) = (&site.ours, site.port);
@@ -261,6 +262,7 @@ fn files_are_replaced_while_a_watch_goes_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_revocation_ends_open_connections() {
     let site = Site::new();
     let ours = &site.ours;

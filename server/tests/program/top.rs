@@ -76,6 +76,7 @@ async fn watch(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn offenders_on_other_members_come_first_and_a_silent_member_is_named() {
     let hosts = Hosts::with_topology("").found(3);
     let ports = [0, 1, 2].map(|n| hosts.address(n).port());

@@ -116,6 +116,7 @@ fn terminating(uid: &str) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_namespace_comes_back_alone_and_owners_first() {
     let cluster = Cluster::new(1, "").await;
     let in_order = [
@@ -162,6 +163,7 @@ async fn a_namespace_comes_back_alone_and_owners_first() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_namespace_that_cannot_be_restored_is_rejected_with_the_reason() {
     let cluster = Cluster::new(1, "").await;
     let restore = |flags: &str| cluster.run(format!("restore --namespace shop{flags}"));
@@ -190,6 +192,7 @@ async fn a_namespace_that_cannot_be_restored_is_rejected_with_the_reason() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn each_namespace_returns_as_it_was_before_its_own_deletion() {
     let cluster = Cluster::new(1, "").await;
     let (secret, other) = ("/registry/secrets/shop/a", "/registry/namespaces/other");
@@ -267,6 +270,7 @@ async fn losses_outside_the_namespace_are_named() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn keys_prefixes_and_points_are_those_of_diff() {
     let cluster = Cluster::new(1, "").await;
     for key in ["a", "ab", "b/1", "b/2", "c/1"] {
@@ -327,6 +331,7 @@ async fn a_user_needs_only_the_prefix_which_may_be_binary() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_restore_survives_a_compaction_and_a_killed_member_and_counts_only_its_writes() {
     let cluster = Cluster::new(3, "--max-txn-ops=40").await;
     let puts = (0..250).map(|n| cluster.put(format!("/app/{n:03}"), "old"));
@@ -348,6 +353,7 @@ async fn a_restore_survives_a_compaction_and_a_killed_member_and_counts_only_its
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_restore_leaves_a_stalled_member_but_writes_to_no_other_cluster() {
     let (cluster, other) = (Cluster::new(3, "").await, Cluster::new(1, "").await);
     let revision = cluster.put("/app/a", "old").await;

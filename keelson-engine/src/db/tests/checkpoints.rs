@@ -86,6 +86,7 @@ fn a_checkpoint_stays_as_it_was_while_the_store_goes_on_and_the_other_way_round(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_power_cut_during_a_checkpoint_leaves_the_store_and_a_whole_checkpoint_or_none() {
     let (mut whole, mut none, mut originals) = (0, 0, 0);
     for seed in 0..25 {

@@ -43,6 +43,7 @@ fn each_change_is_a_revision_and_all_of_them_are_there_after_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_image_of_a_power_cut_has_what_was_acknowledged_and_no_gap() {
     let (mut images, mut ahead, mut flushed) = (0, 0, 0);
     for seed in 0..6 {

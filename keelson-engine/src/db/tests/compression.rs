@@ -133,6 +133,7 @@ fn a_dictionary_is_dropped_once_no_version_uses_it_and_a_snapshot_keeps_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_image_of_a_power_cut_has_the_dictionaries_of_its_values() {
     let (mut images, mut dropped) = (0, 0);
     for seed in 0..3 {

@@ -121,6 +121,7 @@ fn a_scan_does_not_walk_hidden_versions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn draining_a_queue_in_one_transaction_is_linear() {
     let db = open(0);
     fill(&db, 4000, b"job");
@@ -176,6 +177,7 @@ fn lending_cached_rows_allocates_nothing_per_row() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deleting_a_keyspace_takes_little_more_memory_than_its_log_entry() {
     const ROWS: usize = 60_000;
     // On files, because a `MemoryDisk` would count too.

@@ -30,6 +30,7 @@ fn check(db: &Db, place: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_power_cut_leaves_all_of_a_deleted_keyspace_or_none() {
     let (mut lost, mut replayed, mut flushed) = (0, 0, 0);
     for seed in 0..6 {

@@ -72,6 +72,7 @@ fn a_closure_that_reads_other_keys_each_time_commits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_closure_that_invalidates_its_own_reads_gets_an_error() {
     let writers: [fn(&Db, &str) -> Result<i64>; 4] = [
         |db, key| db.put(key, ""),

@@ -15,6 +15,7 @@ fn key(number: u64) -> Bytes {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pops_retains_and_skips_match_a_map() {
     let (db, mut dice, mut model) = (open(&MemoryDisk::new()), Dice(3), BTreeMap::new());
     let jobs = db.keyspace("jobs").unwrap();

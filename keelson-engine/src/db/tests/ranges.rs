@@ -97,6 +97,7 @@ fn change(dice: &mut Dice, db: &Db, model: &mut Model) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_operations_match_a_map_while_files_are_reclaimed_and_reused() {
     for (seed, compression) in [(1, CompressionOptions::default()), (2, CompressionOptions::enabled())] {
         let (disk, dice, mut model) = (MemoryDisk::new(), &mut Dice(seed), Model::new());

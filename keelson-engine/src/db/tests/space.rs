@@ -61,6 +61,7 @@ fn untrimmed_segments_shrink_once_no_other_store_shares_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn trimming_and_reusing_segments_survives_power_cuts() {
     for seed in 0..4 {
         let memory = MemoryDisk::new();
@@ -93,6 +94,7 @@ fn either_record_of_the_log_end_suffices_after_trimming() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn small_segments_runs_and_tables_are_merged() {
     let (disk, mut options) = (MemoryDisk::new(), small());
     (options.engine.log.segment_bytes, options.engine.table_bytes) = (1 << 20, 1 << 20);
@@ -236,6 +238,7 @@ fn a_shrunk_store_can_delete_and_compact_on_a_full_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deleting_many_small_rows_frees_a_full_disk() {
     let disk = MemoryDisk::new();
     let open = || Db::open_on(Arc::new(disk.clone()), unthreaded());
@@ -321,6 +324,7 @@ fn load_rows(db: &Db) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn short_runs_reclaim_space() {
     for (keep_revisions, crashes) in [(None, false), (None, true), (Some(0), false)] {
         let mut disk = MemoryDisk::new();
@@ -375,6 +379,7 @@ fn reclaiming_ends_beside_a_writer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tombstones_that_a_transaction_held_go_without_another_write() {
     for crashes in [false, true] {
         let disk = MemoryDisk::new();

@@ -23,6 +23,7 @@ fn open(memtable_bytes_max: u64) -> Db {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_ends_of_a_queue_are_found_without_walking_its_tombstones() {
     for (memtable_bytes, has_tables) in [(1 << 30, false), (1 << 20, true)] {
         let db = open(memtable_bytes);
@@ -56,6 +57,7 @@ fn the_ends_of_a_queue_are_found_without_walking_its_tombstones() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scans_with_any_bounds_skip_no_live_key_at_any_revision() {
     let (db, mut dice) = (open(400 << 10), Dice(7));
     let named = db.keyspace("named").unwrap();

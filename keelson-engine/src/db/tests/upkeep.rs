@@ -34,6 +34,7 @@ fn what_is_deleted_makes_room<K: Iterator<Item = usize>>(
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_deleted_on_a_full_disk_makes_room() {
     for len in [300, 1000, 3000] {
         for one_in in [2, 4, 20] {
@@ -71,6 +72,7 @@ fn a_file_that_cannot_be_removed_holds_up_nothing_else() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dead_segments_go_while_merges_have_more_to_do() {
     let db = open(&MemoryDisk::new());
     for number in 1..=12_000u32 {

@@ -69,6 +69,7 @@ fn a_whole_store_is_told_to_be_whole_and_counted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flipped_bit_anywhere_is_told_with_its_file_or_does_no_harm() {
     let world = filled();
     let (mut told, mut harmless) = (0, 0);

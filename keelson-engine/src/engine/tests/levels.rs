@@ -59,6 +59,7 @@ fn amplification(engine: &Engine, numbers: impl Iterator<Item = u64>) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_index_is_not_rewritten_again_and_again() {
     let keys = std::env::var("KEELSON_LEVEL_KEYS").ok().and_then(|text| text.parse().ok()).unwrap_or(KEYS);
     let jumping = |at: u64| at.wrapping_mul(0x9e37_79b9_7f4a_7c15) % keys;

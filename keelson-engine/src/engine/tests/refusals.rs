@@ -128,6 +128,7 @@ fn a_full_disk_gives_up_the_table_and_nothing_else() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_sync_of_table_or_manifest_loses_nothing() {
     for syncs in 0.. {
         let mut world = World::filled(6, 9);

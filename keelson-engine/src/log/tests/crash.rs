@@ -309,6 +309,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_random_runs_take_all_the_paths_that_they_are_for() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};

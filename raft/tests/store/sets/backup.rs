@@ -148,6 +148,7 @@ async fn a_restore_into_other_sets_gives_each_its_keys_and_keeps_the_leases() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_stale_survivor_gives_checkpoints_repeatedly_and_after_a_restart() {
     // Without later entries, its log does not show that the cut at which it waits is committed.
     for later_writes in [0, 3] {

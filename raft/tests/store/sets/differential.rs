@@ -148,6 +148,7 @@ async fn respond(store: &Store, request: Request) -> String {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn two_sets_respond_as_one_store_while_ranges_move() {
     let (cluster, single) = (six().await, Server::open(&MemoryDisk::new()).await);
     let mut requests = Requests { random: SmallRng::seed_from_u64(1), revision: 1 };

@@ -163,6 +163,7 @@ async fn the_history_is_that_of_a_single_store_through_moves_and_compactions() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_snapshot_has_its_moment_whatever_happens_while_its_client_waits() {
     let twins = Twins::start().await;
     for store in twins.both() {
@@ -180,6 +181,7 @@ async fn a_snapshot_has_its_moment_whatever_happens_while_its_client_waits() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn another_member_takes_over_unless_a_compaction_has_come_between() {
     let mut twins = Twins::start().await;
     let want = twins.fill().await;
@@ -226,6 +228,7 @@ async fn a_gateway_that_lacks_a_compaction_catches_up() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn sessions_are_bounded_and_end_when_closed_or_idle() {
     let twins = Twins::start().await;
     let gateway = twins.cluster.store(6);

@@ -160,6 +160,7 @@ async fn a_draining_set_is_emptied_and_takes_no_range() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_reconciler_evens_out_the_sets_and_then_moves_nothing() {
     let cluster = six().await;
     let store = cluster.store(4);

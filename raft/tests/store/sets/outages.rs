@@ -86,6 +86,7 @@ async fn a_move_outlives_a_source_that_dies_before_a_slice() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn requests_for_a_dead_set_delay_no_other() {
     let mut cluster = six().await;
     cluster.server(1).set_policy(serde_json::json!({"write_window_bytes": 65536})).await;

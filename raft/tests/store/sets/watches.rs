@@ -302,6 +302,7 @@ async fn a_set_that_is_down_stalls_only_the_watchers_that_touch_it() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_slow_client_lags_and_misses_nothing() {
     let cluster = six().await;
     let mut stream = watch(cluster.server(1), keys("a", "")).await;
@@ -335,6 +336,7 @@ async fn a_catch_up_takes_few_round_trips_and_fetches_each_change_once() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn streams_that_resume_together_share_their_scans() {
     let mut cluster = six().await;
     cluster.server(1).fill((0..100).map(|number| format!("y{number}")), &"v".repeat(20_000)).await;

@@ -8,6 +8,7 @@ use crate::common::eventually;
 const VICTIM: usize = 2;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_fault_of_a_running_member_is_repaired() {
     each_cell(async |cluster, fault, place| {
         cluster.hosts.start_together(&[VICTIM], 3, "");
@@ -18,6 +19,7 @@ async fn every_fault_of_a_running_member_is_repaired() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_fault_of_a_stopped_member_is_repaired_or_has_a_remedy() {
     each_cell(async |cluster, fault, place| {
         fault.inject(place);

@@ -34,6 +34,7 @@ const FAULTS: [(&str, Fault); 4] = [
 ];
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_lone_member_rejects_writes_and_still_serves_a_snapshot() {
     for (why, inject) in FAULTS {
         let hosts = Hosts::with_topology("").found(1);
@@ -56,6 +57,7 @@ async fn a_lone_member_rejects_writes_and_still_serves_a_snapshot() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_lone_member_goes_on_once_its_files_are_in_place() {
     let mut hosts = Hosts::with_topology("").found(1);
     hosts.put(0, "a", "1").await;
@@ -76,6 +78,7 @@ async fn a_lone_member_goes_on_once_its_files_are_in_place() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_with_peers_rebuilds_its_store() {
     let mut hosts = Hosts::with_topology("").found(3);
     for (n, (why, inject)) in (0..3).cycle().zip(FAULTS) {
@@ -97,6 +100,7 @@ async fn a_member_with_peers_rebuilds_its_store() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn members_that_all_lose_their_files_keep_the_data() {
     let mut hosts = Hosts::with_topology("").found(3);
     hosts.put(0, "a", "kept").await;

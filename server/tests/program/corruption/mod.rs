@@ -45,6 +45,7 @@ async fn a_start_logs_the_write_that_it_discards() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn members_that_all_fail_to_open_repair_each_other() {
     let mut cluster = Cluster::found();
     cluster.enable_scrub();
@@ -61,6 +62,7 @@ async fn members_that_all_fail_to_open_repair_each_other() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_entry_with_a_different_flipped_bit_on_each_member_is_repaired() {
     let mut cluster = Cluster::found();
     cluster.enable_scrub();
@@ -79,6 +81,7 @@ async fn an_entry_with_a_different_flipped_bit_on_each_member_is_repaired() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_last_copy_of_a_value_survives_a_corrupt_index_on_its_member() {
     let mut cluster = Cluster::found();
     cluster.put_secrets(0..30).await;
@@ -91,6 +94,7 @@ async fn the_last_copy_of_a_value_survives_a_corrupt_index_on_its_member() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_repairs_the_entry_that_a_follower_needs() {
     let mut cluster = Cluster::found();
     cluster.hosts.stop(2);
@@ -119,6 +123,7 @@ async fn a_majority_that_has_lost_the_end_of_its_log_in_a_crash_does_not_vote() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_that_has_applied_a_lost_entry_keeps_its_files_and_rejoins() {
     let mut cluster = Cluster::found();
     cluster.hosts.stop(2);

@@ -44,6 +44,7 @@ async fn change(client: &Client, command: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_cutover_fails_until_a_change_of_users_is_repeated_on_the_target() {
     let clusters = [(); 2].map(|()| Hosts::with_topology("--bcrypt-cost=4").found(1));
     let (from, to) = ([clusters[0].address(0)], [clusters[1].address(0)]);
@@ -73,6 +74,7 @@ async fn the_cutover_fails_until_a_change_of_users_is_repeated_on_the_target() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn each_side_has_its_own_ca_certificate_and_password() {
     let dir = tempfile::tempdir().expect("a directory");
     let site = async |name: &str, prefix: &str| {

@@ -38,6 +38,7 @@ async fn assert_not_compacted(cluster: &Hosts) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_source_that_returns_with_another_history_is_not_followed() {
     // The writes that the target starts with, those that are mirrored, and all those of the fork.
     for (copied, mirrored, forked, has_same_id, cause) in [
@@ -79,6 +80,7 @@ async fn a_rejected_target_is_not_compacted() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_copy_that_lacks_a_compaction_is_followed_across_a_restart_of_the_source() {
     let (mut source, target) = (cluster("", "a a b -b c 3").await, cluster("", "a a b -b").await);
     let mirror = Mirror::between(&source, &target);

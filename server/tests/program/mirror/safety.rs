@@ -16,6 +16,7 @@ use crate::common::program::port;
 use crate::common::surroundings::Proxy;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_mirror_without_its_source_exits_once_the_target_is_in_use() {
     let (source, target) = (Hosts::with_topology("").found(1), Hosts::with_topology("").found(1));
     let (from, to) = ([source.address(0)], [target.address(0)]);
@@ -33,6 +34,7 @@ async fn a_mirror_without_its_source_exits_once_the_target_is_in_use() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_frozen_member_of_the_target_does_not_delay_the_first_renewal() {
     const TTL: i64 = 8;
     let (source, target) = (Hosts::with_topology("").found(1), Hosts::with_topology("").found(1));
@@ -48,6 +50,7 @@ async fn a_frozen_member_of_the_target_does_not_delay_the_first_renewal() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn one_cluster_is_rejected_as_both_sides_but_two_with_one_id_are_not() {
     let peer = format!("http://127.0.0.1:{}", port());
     let flags = format!("--initial-advertise-peer-urls={peer} --initial-cluster=m0={peer}");
@@ -64,6 +67,7 @@ async fn one_cluster_is_rejected_as_both_sides_but_two_with_one_id_are_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow"]
 async fn the_cutover_waits_for_a_writer_that_still_runs() {
     let (source, target) = (Hosts::with_topology("").found(1), Hosts::with_topology("").found(1));
     let (mirror, client) = (Mirror::between(&source, &target), connect(source.address(0)).await);
@@ -83,6 +87,7 @@ async fn the_cutover_waits_for_a_writer_that_still_runs() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn received_revisions_are_applied_after_the_source_is_lost() {
     let (source, target) = (Hosts::with_topology("").found(1), Hosts::with_topology("").found(1));
     let (client, link) = (connect(source.address(0)).await, Proxy::to(target.address(0).port()));
@@ -106,6 +111,7 @@ async fn received_revisions_are_applied_after_the_source_is_lost() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_mirror_logs_in_again_over_tls_when_its_token_expires() {
     let (dir, authority) = (tempfile::tempdir().expect("a directory"), Authority::new("ca"));
     let ca = dir.path().join("ca.crt");

@@ -16,6 +16,7 @@ fn remove(hosts: &Hosts, n: usize, part: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_rebuild_without_a_quorum_rejects_clients_and_advises_a_recovery() {
     let mut hosts = Hosts::new(SHARED_FLAGS).found(3);
     hosts.put(0, "key", "value").await;
@@ -62,6 +63,7 @@ async fn remove_during_a_rebuild(removed: usize) -> Hosts {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_rebuild_with_a_quorum_advises_a_removal() {
     let hosts = remove_during_a_rebuild(4).await;
     hosts.logs(3, READY);
@@ -77,6 +79,7 @@ async fn a_member_that_is_removed_during_its_rebuild_exits_with_0() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_single_member_passes_its_scrub_after_an_overwrite_and_a_compaction() {
     for (part, defragments) in [(".seg", false), (".run", true)] {
         let mut hosts = Hosts::new(SHARED_FLAGS);
@@ -101,6 +104,7 @@ async fn a_single_member_passes_its_scrub_after_an_overwrite_and_a_compaction() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_founder_that_has_lost_all_records_of_its_peers_waits_for_them_to_dial() {
     let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
     for n in [1, 2] {

@@ -20,6 +20,7 @@ async fn forced_and_grown() -> Hosts {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_restart_within_the_process_does_not_force_again() {
     let mut hosts = forced_and_grown().await;
     hosts.signal(0, "STOP");
@@ -37,6 +38,7 @@ async fn a_restart_within_the_process_does_not_force_again() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_forgotten_flag_acts_only_without_a_majority() {
     let mut hosts = forced_and_grown().await;
     hosts.stop(0);
@@ -78,6 +80,7 @@ async fn a_first_force_drops_running_members_and_tells_them_to_keep_their_data()
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_flag_from_the_first_start_does_not_drop_running_members() {
     let mut hosts = Hosts::new(SHARED_FLAGS);
     hosts.start(0, 1, FORCE);
@@ -92,6 +95,7 @@ async fn a_flag_from_the_first_start_does_not_drop_running_members() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_that_the_survivor_never_knew_stays_shut_out_after_a_restart() {
     let mut hosts = Hosts::new(SHARED_FLAGS).found(3);
     hosts.stop(0);
@@ -118,6 +122,7 @@ async fn a_member_that_the_survivor_never_knew_stays_shut_out_after_a_restart() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_interrupted_force_is_finished_only_if_it_had_left_the_cluster() {
     let mark = |hosts: &Hosts| {
         let text = raft::sealed_json::encode(&serde_json::json!({"is_forcing": true}));

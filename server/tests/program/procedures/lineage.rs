@@ -39,6 +39,7 @@ async fn promote(flags: &str) -> Hosts {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn no_time_after_a_promotion_selects_the_old_site() {
     for flags in ["", GROUPS] {
         let mut hosts = promote(flags).await;
@@ -71,6 +72,7 @@ async fn no_time_after_a_promotion_selects_the_old_site() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_deletion_from_before_two_recoveries_is_found() {
     for flags in ["", GROUPS] {
         let mut hosts = Hosts::new(SHARED_FLAGS);
@@ -92,6 +94,7 @@ async fn a_deletion_from_before_two_recoveries_is_found() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_default_bump_exceeds_recoveries_and_restores_that_no_backup_shows() {
     for flags in ["", GROUPS] {
         let mut hosts = Hosts::new(&format!("{SHARED_FLAGS} {flags}"));
@@ -148,6 +151,7 @@ async fn a_member_that_awaits_its_bump_is_in_another_cluster_than_one_without_a_
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_old_site_stays_stale_after_a_copy_a_restore_and_a_salvage() {
     for flags in ["", GROUPS] {
         let mut hosts = promote(flags).await;

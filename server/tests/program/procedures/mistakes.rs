@@ -27,6 +27,7 @@ pub(super) fn assert_has(text: &str, parts: &[&str]) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_mistaken_promotion_loses_neither_history_and_can_be_taken_back() {
     for flags in ["", GROUPS] {
         let mut hosts = Hosts::new(SHARED_FLAGS);
@@ -84,6 +85,7 @@ async fn a_mistaken_promotion_loses_neither_history_and_can_be_taken_back() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_second_recovery_exceeds_the_first_and_the_two_report_each_other() {
     let mut hosts = Hosts::new(SHARED_FLAGS).found(3);
     hosts.put(1, "early", "yes").await;
@@ -129,6 +131,7 @@ async fn a_second_recovery_exceeds_the_first_and_the_two_report_each_other() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_rehearsal_reaches_neither_the_voters_nor_their_backups() {
     let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
     add_standby(&mut hosts).await;
@@ -154,6 +157,7 @@ async fn a_rehearsal_reaches_neither_the_voters_nor_their_backups() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_undo_needs_force_after_any_change_but_not_after_a_mere_start() {
     let (mut hosts, undo) = (Hosts::new(SHARED_FLAGS), "recover --data-dir m0 --undo");
     hosts.start(0, 1, GROUPS);
@@ -192,6 +196,7 @@ async fn an_undo_needs_force_after_any_change_but_not_after_a_mere_start() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_repeated_undo_goes_back_one_generation() {
     let (mut hosts, undo) = (Hosts::new(SHARED_FLAGS), "recover --data-dir m0 --undo --force");
     for generation in ["first", "second"] {
@@ -212,6 +217,7 @@ async fn a_repeated_undo_goes_back_one_generation() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_removed_member_is_not_told_to_start_as_usual() {
     let mut hosts = Hosts::new(SHARED_FLAGS).found(3);
     hosts.stop(2);

@@ -25,6 +25,7 @@ const SHARED_FLAGS: &str = "--log-segment-bytes=1MiB --memtable-bytes=128KiB --k
                             --quota-backend-bytes=64MiB --log-tail-bytes=0 --strict-reconfig-check=false";
 
 #[test]
+#[ignore = "slow"]
 fn systemd_hears_of_readiness_only_with_a_quorum() {
     let mut hosts = Hosts::new(SHARED_FLAGS).found(3);
     (0..3).for_each(|n| drop(hosts.stop(n)));

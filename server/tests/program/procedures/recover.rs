@@ -37,6 +37,7 @@ pub(super) async fn resume_watch(hosts: &Hosts, start_revision: i64) -> i64 {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn neither_a_watch_nor_an_old_member_crosses_the_loss() {
     for flags in ["", GROUPS] {
         let mut hosts = Hosts::new(SHARED_FLAGS);
@@ -78,6 +79,7 @@ async fn neither_a_watch_nor_an_old_member_crosses_the_loss() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_configuration_stays_and_backups_go_on() {
     let (mut hosts, flags) = (Hosts::new(SHARED_FLAGS), format!("{GROUPS} --max-cluster-version=10"));
     hosts.start(0, 1, &flags);

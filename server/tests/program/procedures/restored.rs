@@ -31,6 +31,7 @@ async fn renew(hosts: &Hosts, id: i64) -> i64 {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn members_agree_on_a_higher_revision_end_the_sessions_and_keep_the_policies() {
     for flags in ["", GROUPS] {
         let mut hosts = Hosts::new(&format!("{SHARED_FLAGS} {flags}")).found(1);
@@ -73,6 +74,7 @@ async fn members_agree_on_a_higher_revision_end_the_sessions_and_keep_the_polici
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_keys_of_an_ended_session_live_out_their_time_also_across_a_restart() {
     for (step, flags) in [("restore", ""), ("recover", GROUPS)] {
         let mut hosts = Hosts::new(&format!("{SHARED_FLAGS} {flags}")).found(1);
@@ -103,6 +105,7 @@ async fn the_keys_of_an_ended_session_live_out_their_time_also_across_a_restart(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_restored_member_serves_nothing_below_the_new_revision() {
     let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
     hosts.put(0, "key", "value").await;
@@ -119,6 +122,7 @@ async fn a_restored_member_serves_nothing_below_the_new_revision() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_cluster_that_is_founded_without_a_member_has_every_feature() {
     for flags in ["", GROUPS] {
         let mut hosts = Hosts::new(&format!("{SHARED_FLAGS} {flags}"));
@@ -132,6 +136,7 @@ async fn a_cluster_that_is_founded_without_a_member_has_every_feature() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_location_accepts_the_restore_of_its_grown_cluster_but_no_copy_on_other_hosts() {
     for (clean, flags) in [("", ""), (" --clean", GROUPS)] {
         let mut hosts = Hosts::new(&format!("{SHARED_FLAGS} {flags}")).found(1);

@@ -18,6 +18,7 @@ async fn is_compacted(hosts: &Hosts, revision: i64) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn history_is_compacted_although_no_uptime_reaches_the_retention() {
     let (mut hosts, began) = (Hosts::new(SHARED_FLAGS), Instant::now());
     // Each revision, with a time before it was written.

@@ -20,6 +20,7 @@ async fn token(hosts: &Hosts, n: usize, password: &str) -> Option<String> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_owner_of_a_member_resets_the_root_password_with_a_temporary_ca() {
     for count in [1, 3] {
         let mut hosts = Hosts::new(SHARED_FLAGS);

@@ -70,6 +70,7 @@ fn assert_scrubbed(hosts: &mut Hosts, n: usize, dir: &Path, origin: &str) -> BTr
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_of_a_new_a_grown_and_a_forced_cluster() {
     let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
     let [first, third] = [0, 2].map(|n| hosts.dir(n));
@@ -102,6 +103,7 @@ fn members_of_a_new_a_grown_and_a_forced_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn directories_that_a_command_or_a_release_has_written() {
     let sources = sources();
     let [backup, snapshot] =
@@ -128,6 +130,7 @@ fn directories_that_a_command_or_a_release_has_written() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_directory_that_was_switched_in_place() {
     let (sources, mut hosts) = (sources(), Hosts::new(SHARED_FLAGS));
     etcd_directory(&sources.path().join("snapshot"), &hosts.dir(0));

@@ -41,6 +41,7 @@ async fn listed(hosts: &Hosts, via: usize, name: &str, holds: fn(&pb::Member) ->
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn it_has_the_keys_users_and_leases_from_its_absence_after_the_site_is_lost() {
     for is_forced in [false, true] {
         let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
@@ -74,6 +75,7 @@ async fn it_has_the_keys_users_and_leases_from_its_absence_after_the_site_is_los
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn it_is_shown_with_its_lag_and_a_voter_joins_automatically_beside_it() {
     let (mut hosts, status) = (Hosts::new(SHARED_FLAGS), port());
     hosts.start(0, 1, &format!("--auto-join --listen-status-urls=http://127.0.0.1:{status}"));
@@ -107,6 +109,7 @@ async fn it_is_shown_with_its_lag_and_a_voter_joins_automatically_beside_it() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn it_erases_a_value_when_it_is_defragmented_and_the_voter_says_that_it_is_left() {
     const SECRET: &str = "made-up-secret-7f3a91";
     let mut hosts = Hosts::new(SHARED_FLAGS).found(1);

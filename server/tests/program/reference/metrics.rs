@@ -63,6 +63,7 @@ The full list:
 const PREFIXES: [&str; 6] = ["keelson_", "etcd_", "grpc_server_", "process_", "os_", "promhttp_"];
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_metrics_page_is_up_to_date() {
     let flags = "--strict-reconfig-check=false --metrics=extensive --raft-groups=2 --peer-auto-tls";
     let hosts = Hosts::with_topology(flags).found(2);

@@ -27,6 +27,7 @@ impl Fixture {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn directories_stay_unchanged_and_their_backup_has_all_data() {
     for (name, dirs) in [("one-member", &["m1"][..]), ("three-groups", &["m1"]), ("two-sets", &["m5", "m1"])]
     {

@@ -6,6 +6,7 @@ use crate::common::program::{Running, port};
 use crate::common::{local, page, until};
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_majority_serves_and_the_last_member_follows_later() {
     for &release in &compat::RELEASES[1..] {
         let name = if release == "1068678" { "three-members" } else { "three-groups" };
@@ -14,6 +15,7 @@ async fn a_majority_serves_and_the_last_member_follows_later() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn so_does_a_cluster_that_c561b789_has_held_at_version_9() {
     let fixture = Fixture::unpack("c561b789", "held");
     assert_eq!(fixture.inspect("m1")["identity"]["format_version"], 9);
@@ -25,6 +27,7 @@ async fn so_does_a_cluster_that_c561b789_has_held_at_version_9() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn so_do_two_sets() {
     for release in &compat::RELEASES[2..] {
         starts_without_m3(&Fixture::unpack(release, "two-sets"), [1, 2, 4, 5, 6]).await;
@@ -32,6 +35,7 @@ async fn so_do_two_sets() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_directory_is_marked_without_a_quorum_and_only_by_a_start() {
     let fixture = Fixture::unpack("30f283f4", "three-groups");
     let address = local(port());

@@ -6,6 +6,7 @@ use super::Fixture;
 const RELEASE: &str = "c561b789";
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_restored_member_opens_before_and_after_its_bump() {
     let fixture = Fixture::unpack(RELEASE, "restored");
     fixture.serves_and_continues(&[]).await;

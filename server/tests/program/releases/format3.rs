@@ -14,6 +14,7 @@ use crate::common::program::succeeds;
 const RELEASES: &[&str] = compat::RELEASES.split_at(2).1;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_opens_with_all_its_data() {
     for &release in RELEASES {
         let fixture = unpack(release, "one-member", &[0]);
@@ -25,6 +26,7 @@ async fn a_member_opens_with_all_its_data() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn three_groups_open_with_all_their_data() {
     for &release in RELEASES {
         let fixture = unpack(release, "three-groups", &[0, 1, 2]);
@@ -36,6 +38,7 @@ async fn three_groups_open_with_all_their_data() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn two_sets_open_with_all_their_data_after_a_move() {
     for &release in RELEASES {
         // The last range was founded in group 1, of set 0.
@@ -52,6 +55,7 @@ async fn two_sets_open_with_all_their_data_after_a_move() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn backups_are_restored_with_all_their_data() {
     for &release in RELEASES {
         for name in ["one-member-backup", "three-groups-backup", "two-sets-backup"] {

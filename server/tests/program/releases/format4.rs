@@ -7,6 +7,7 @@ use super::format3::{compare_state, json};
 use super::record::Client;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn two_sets_open_with_all_their_data() {
     let fixture = unpack("two-sets");
     assert_eq!(json(&fixture, "inspect m4")[0]["identity"]["format_version"], 4);

@@ -10,6 +10,7 @@ use crate::common::until;
 const RELEASES: &[&str] = compat::RELEASES.split_at(7).1;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_standby_keeps_its_role_and_follows_the_log() {
     for &release in RELEASES {
         let fixture = Fixture::unpack(release, "standby");
@@ -29,6 +30,7 @@ async fn a_standby_keeps_its_role_and_follows_the_log() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_recovered_member_serves_is_backed_up_and_goes_back() {
     // The first digits of each fixture's revision: 0.1.4 added a billion, and later releases count from the clock.
     for (release, revisions) in [

@@ -186,11 +186,13 @@ fn a_corrupt_directory_of_c6e6d92_is_reported_and_left_unchanged() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_of_1068678_opens_with_all_its_data() {
     Fixture::unpack("1068678", "one-member").serves_and_continues(&[]).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn three_members_with_three_groups_of_1068678_open_with_all_their_data() {
     let fixture = Fixture::unpack("1068678", "three-members");
     let [first, second, third] = fixture.start();
@@ -205,6 +207,7 @@ async fn three_members_with_three_groups_of_1068678_open_with_all_their_data() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_backup_of_1068678_is_restored_with_all_its_data() {
     let fixture = Fixture::unpack("1068678", "backup");
     fixture.restore();

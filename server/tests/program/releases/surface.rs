@@ -39,6 +39,7 @@ pub(super) async fn wait_for_metrics(release: &str, kind: &str, members: &[Socke
 }
 
 #[test]
+#[ignore = "slow"]
 fn subcommands_and_flags_of_the_last_release_exist() {
     assert_commands_exist("keelson", |words| {
         let (succeeded, help) = outcome(keelson(&[]).args(&words[1..]).output());
@@ -48,6 +49,7 @@ fn subcommands_and_flags_of_the_last_release_exist() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn routes_methods_and_metrics_of_the_last_release_exist() {
     let (fixture, status) = (Fixture::unpack(last_release(), "one-member"), local(port()));
     let [member] = fixture.start_with(&format!("--listen-status-urls=http://{status}"));

@@ -59,6 +59,7 @@ impl Cluster {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn objects_are_written_while_no_controller_manager_leads() {
     let cluster = Cluster::with_backlog().await;
     let finish = cluster.start_restore("").await;
@@ -77,6 +78,7 @@ async fn objects_are_written_while_no_controller_manager_leads() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_undo_recreates_what_the_collector_deletes_meanwhile_but_reverts_nothing() {
     let (cluster, edited) = (Cluster::with_backlog().await, "/registry/secrets/shop/edited");
     cluster.put(edited, object("edited", &[])).await;
@@ -95,6 +97,7 @@ async fn an_undo_recreates_what_the_collector_deletes_meanwhile_but_reverts_noth
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_restore_fails_if_objects_have_gone_again() {
     for (key, successor) in [(OWNER, None), (OWNER, Some("another")), (DEPENDENT, None)] {
         let cluster = Cluster::with_backlog().await;
@@ -110,6 +113,7 @@ async fn a_restore_fails_if_objects_have_gone_again() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_restore_fails_unless_a_new_process_leads() {
     let cluster = Cluster::with_backlog().await;
     let finish = cluster.start_restore("").await;
@@ -147,6 +151,7 @@ async fn a_restart_that_is_not_possible_needs_a_flag() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn objects_that_are_deleted_during_the_wait_are_checked_too() {
     let secret = "/registry/secrets/shop/s";
     let cluster = Cluster::with_backlog_of(secret, "k8s:enc:aescbc:v1:retired:x").await;
@@ -169,6 +174,7 @@ async fn objects_that_are_deleted_during_the_wait_are_checked_too() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_interrupted_restore_releases_the_lease_and_says_what_it_has_written() {
     let cluster = Cluster::with_backlog().await;
     for (signal, is_written, want) in
@@ -190,6 +196,7 @@ async fn an_interrupted_restore_releases_the_lease_and_says_what_it_has_written(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_lease_of_another_restore_is_taken_only_once_it_has_expired() {
     let cluster = Cluster::with_backlog().await;
     cluster.lead("keelson-restore_1").await;

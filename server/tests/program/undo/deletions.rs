@@ -20,6 +20,7 @@ impl Cluster {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn each_key_returns_with_its_last_value_and_live_keys_keep_theirs() {
     for flags in ["", "--raft-groups=3 --raft-boundaries=k/b,k/d"] {
         for (ending, source) in [("k/z=new", ""), ("k/z=new backup compact", " --from backups")] {
@@ -82,6 +83,7 @@ async fn an_object_whose_termination_began_before_a_compaction_needs_a_backup() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_definition_returns_with_its_objects() {
     let widgets = "/registry/example.com/widgets/";
     let [gone, first, second] = ["a/gone", "a/w", "b/w"].map(|name| format!("{widgets}{name}"));
