@@ -258,7 +258,7 @@ spec:
         helm.sh/chart: keelson-operator-0.3.0
       annotations:
         # A change of its configuration starts it anew.
-        checksum/config: 16eb3d58e7197bcf6ea69af441728909e2b808677450b7d768b3f016784ed35e
+        checksum/config: ff0e9b424940875a75d617ddf61555941e8ecd846ec3423fbfb393797bbf41c7
         example.com/team: platform
     spec:
       serviceAccountName: keelson-operator

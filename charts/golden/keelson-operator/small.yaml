@@ -177,7 +177,7 @@ spec:
         helm.sh/chart: keelson-operator-0.3.0
       annotations:
         # A change of its configuration starts it anew.
-        checksum/config: 0cc10647f6c08215932e334cc2b84b041396b42bf28caaa3190ca93e01810a51
+        checksum/config: 2d80bbfe38e1c6f46b05036c2b745e99f7a30adc485e15445709434bfe4c3f51
     spec:
       serviceAccountName: keelson-operator
       securityContext:

@@ -318,8 +318,9 @@ const OPEN: [&str; 2] = ["/etcdserverpb.Auth/Authenticate", "/etcdserverpb.Auth/
 #[ignore = "slow"]
 fn every_method_looks_at_who_calls() {
     let calls = calls();
-    let files =
-        FileDescriptorSet::decode(server_base::protocol::pb::DESCRIPTORS).expect("generated descriptors").file;
+    let files = FileDescriptorSet::decode(server_base::protocol::pb::DESCRIPTORS)
+        .expect("generated descriptors")
+        .file;
     let services = files.iter().flat_map(|file| file.service.iter().map(|service| (file.package(), service)));
     let methods: BTreeSet<String> = services
         .flat_map(|(package, service)| {

@@ -40,7 +40,9 @@ fn every_backup_restores_to_the_model() {
         let output = Command::new("sh")
             .args([
                 "-c",
-                &format!("ulimit -n {DESCRIPTORS_MAX} && exec \"$0\" backup_life:: --ignored --nocapture 2>&1"),
+                &format!(
+                    "ulimit -n {DESCRIPTORS_MAX} && exec \"$0\" backup_life:: --ignored --nocapture 2>&1"
+                ),
             ])
             .arg(std::env::current_exe().unwrap())
             .env("BACKUP_SEED", seed.to_string())
