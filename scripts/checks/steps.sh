@@ -23,9 +23,9 @@ check_generated() { step cargo generate-proto --check; }
 # The fuzz targets are a workspace of their own, and include the server's parsers by path.
 check_fuzz() {
   cp Cargo.lock simtest/fuzz/Cargo.lock
-  # Nothing is linked, so naming a library saves compiling libFuzzer.
+  # Nothing is linked, so naming a library saves compiling libFuzzer, and the C libraries need no optimization.
   CUSTOM_LIBFUZZER_PATH=$PWD/simtest/fuzz/Cargo.toml \
-    step cargo check --quiet --manifest-path simtest/fuzz/Cargo.toml --target-dir "${CARGO_TARGET_DIR:-target}"
+    step cargo check --quiet --config profile.dev.opt-level=0 --manifest-path simtest/fuzz/Cargo.toml --target-dir "${CARGO_TARGET_DIR:-target}"
 }
 
 # All at once, as scripts/tests/faults/planted.sh applies them.

@@ -221,7 +221,7 @@ async fn a_raised_directory_is_rejected_below_its_version_and_restores_to_the_ol
 #[tokio::test(start_paused = true)]
 async fn a_member_responds_while_its_disk_stalls_the_raise_of_the_cluster_version() {
     let mut cluster = start(1, &[2]).await;
-    cluster.lead(3, 0, 1).await;
+    cluster.store(cluster.leader().await).move_leader(1).await.unwrap();
     // This holds the work that the server gives to its blocking threads.
     cluster.server(3).disk_reads.send_replace(false);
     restart(&mut cluster, 2, NEWEST).await;

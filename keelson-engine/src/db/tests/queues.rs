@@ -24,11 +24,9 @@ fn pops_retains_and_skips_match_a_map() {
         for _ in 0..150 {
             let from = dice.below(1000);
             let range = key(from)..key(from + dice.below(600));
-            let within = |model: &BTreeMap<Bytes, Bytes>| {
-                Vec::from_iter(model.range(range.clone()).map(|(key, value)| (key.clone(), value.clone())))
-                    .into_iter()
-            };
-            let (mut found, mut want) = (transaction.range_in(&jobs, range.clone()), within(&model));
+            let within =
+                model.range(range.clone()).map(|(key, value): (&Bytes, &Bytes)| (key.clone(), value.clone()));
+            let (mut found, mut want) = (transaction.range_in(&jobs, range.clone()), within.clone());
             for _ in 0..dice.below(50) {
                 let skipped = dice.below(30).saturating_sub(26) as usize;
                 if dice.below(4) > 0 {
@@ -37,8 +35,8 @@ fn pops_retains_and_skips_match_a_map() {
                     assert_eq!(found.nth_back(skipped).transpose().unwrap(), want.nth_back(skipped));
                 }
             }
-            assert_eq!(found.count(), want.len());
-            let mut want = within(&model);
+            assert_eq!(found.count(), want.count());
+            let mut want = within;
             let removed: Vec<_> = match dice.below(12) {
                 0 => {
                     let rejected: Vec<_> = want.filter(|(_, value)| value[7] > 10).collect();
